@@ -73,6 +73,127 @@ test("a group is created, changed and deleted", async (t) => {
   await cluster.shell(`${command} --yes`);
 });
 
+test("a group begins to broadcast after a consent, and shows the lag of each instance", async (t) => {
+  await cluster.cli(["topic", "create", "prices", "--queues", "1"]);
+  await cluster.cli(["group", "create", "caches"]);
+  await cluster.cli(["pub", "prices"], "old\n".repeat(2));
+  await cluster.api("POST", "/v1/groups/caches/reset", { topic: "prices", to: "start" });
+  const tab = await open(t, cluster, "#/groups/caches/settings");
+  await tab.see("Each message goes to one consumer.");
+  await tab.gone(/^(Broadcasting|Instances|Instance expiry)$/);
+  await tab.click("Edit settings");
+  await tab.page.getByLabel("Message model").selectOption("broadcasting");
+  await tab.fill("Instance expiry", "1h");
+  await tab.see("skip 2 unread messages of the group caches");
+  assert.ok(await tab.control("Save").isDisabled());
+  assert.equal(await tab.command(), "ferromq group update caches --model broadcasting --instance-expiry 1h");
+  await tab.audit("group-broadcast-dialog");
+  await tab.click("I accept these consequences");
+  await tab.click("Save");
+  await tab.control("Instances").waitFor();
+  assert.match(await tab.page.locator(".facts").innerText(), /every instance\.\s+Instance expiry\s+1h/);
+  await tab.gone("Add a lane");
+  await tab.audit("group-broadcast-settings");
+  await tab.click("Instances");
+  await tab.see("An instance appears here");
+
+  const receiveAs = (instance, waitMs) =>
+    cluster.api("POST", `/v1/groups/caches/receive?topic=prices&max=32&waitMs=${waitMs}&instance=${instance}`);
+  for (const instance of ["web-1", "web-2"]) await receiveAs(instance, 0);
+  await cluster.api("POST", "/v1/topics/prices/messages", [{ body: "a" }, { body: "b" }, { body: "c" }]);
+  const { messages } = await receiveAs("web-1", 5000);
+  await cluster.api("POST", "/v1/groups/caches/ack", { receipts: [messages[0].receipt] });
+  await tab.click(tab.page.getByRole("main").getByRole("link", { name: "Overview" }));
+  await tab.picture("group-broadcast");
+  await tab.click("Show the instances");
+  await tab.page.getByRole("row", { name: /^web-1 prices 2 / }).waitFor();
+  await tab.page.getByRole("row", { name: /^web-2 prices 3 0 / }).waitFor();
+  await tab.audit("group-instances");
+});
+
+test("a group is created as a broadcasting group", async (t) => {
+  const tab = await open(t, cluster, "#/groups");
+  await tab.click("Create group");
+  await tab.fill("Name", "screens");
+  await tab.page.getByLabel("Message model").selectOption("broadcasting");
+  assert.equal(await tab.command(), "ferromq group create screens --model broadcasting");
+  await tab.click("Create");
+  await tab.control("Instances").waitFor();
+  const { model, instanceExpiry } = (await cluster.api("GET", "/v1/groups/screens")).settings;
+  assert.deepEqual([model, instanceExpiry], ["broadcasting", "10m"]);
+});
+
+test("lanes are added, changed and deleted", async (t) => {
+  const lanes = async (group) => (await cluster.api("GET", `/v1/groups/${group}`)).settings.lanes;
+  for (const group of ["checkout", "twin"]) await cluster.cli(["group", "create", group]);
+  const tab = await open(t, cluster, "#/groups/checkout/settings");
+  const submit = async (action) => {
+    const command = await tab.page.locator("dialog .command code").innerText();
+    await cluster.shell(command.replace("checkout", "twin"));
+    await tab.click(action);
+    await tab.page.getByRole("dialog").waitFor({ state: "detached" });
+    assert.deepEqual(await lanes("twin"), await lanes("checkout"));
+  };
+  await tab.click("Add a lane");
+  await tab.fill("Name", "canary");
+  assert.ok(await tab.control("Save").isDisabled(), "a lane needs a user or a client id");
+  await tab.fill("Users", "checkout-v2\n tester-* \n");
+  await tab.see("Changes the group on broker-a.");
+  await tab.audit("group-lane");
+  await submit("Save");
+  await tab.page.getByRole("row", { name: /^main 95% of the keys/ }).waitFor();
+
+  await tab.click("Add a lane");
+  await tab.fill("Name", "canary");
+  await tab.see("already has a lane with this name");
+  await tab.fill("Name", "europe");
+  await tab.click("By filter");
+  await tab.fill("Filter", "region =");
+  await tab.fill("Client ids", "eu-*");
+  await tab.see(/filter of the lane .europe. is invalid/);
+  await tab.fill("Filter", "region IN ('fr', 'de')");
+  await submit("Save");
+
+  await tab.click("Actions for the lane canary");
+  await tab.click("Edit lane");
+  await tab.fill("Share of the keys (%)", "25");
+  await submit("Save");
+  const europe = { name: "europe", filter: "region IN ('fr', 'de')", clients: ["eu-*"] };
+  assert.deepEqual(await lanes("checkout"), [
+    { name: "canary", share: 25, users: ["checkout-v2", "tester-*"] },
+    europe,
+  ]);
+  await tab.page.getByRole("row", { name: /^main 75% of the keys/ }).waitFor();
+  await tab.audit("group-lanes");
+
+  await tab.click("Actions for the lane canary");
+  await tab.click("Delete lane");
+  await tab.see("No message is lost.");
+  await submit("Delete");
+  assert.deepEqual(await lanes("checkout"), [europe]);
+});
+
+test("members show their users and lanes, and each lane counts its members", async (t) => {
+  await cluster.api("PUT", "/v1/groups/search", { lanes: [{ name: "canary", share: 5, users: ["search-v2"] }] });
+  // The tests of the servers cover these fields with real consumers.
+  const member = { address: "10.0.0.7:4100", language: "JAVA", version: "V5_2_0", subscriptions: { orders: "*" } };
+  const memberList = [
+    { ...member, client: "pod-1", user: "search-v2", lane: "canary" },
+    { ...member, client: "pod-2", user: "search-v1", lane: "main" },
+    { ...member, client: "pod-3", user: null, lane: "main" },
+  ];
+  const json = { ...(await cluster.api("GET", "/v1/groups/search")), memberList };
+  const tab = await open(t, cluster);
+  await tab.page.route("**/v1/groups/search", (route) => route.fulfill({ json }));
+  await tab.go("#/groups/search/members");
+  await tab.page.getByRole("row", { name: /^pod-1 search-v2 canary / }).waitFor();
+  await tab.page.getByRole("row", { name: /^pod-3 – main / }).waitFor();
+  await tab.audit("group-members");
+  await tab.click("Settings");
+  await tab.page.getByRole("row", { name: /^canary 5% of the keys search-v2 – 1/ }).waitFor();
+  await tab.page.getByRole("row", { name: /^main 95% of the keys – – 2/ }).waitFor();
+});
+
 test("a group is paused in three clicks, and resumed", async (t) => {
   await cluster.cli(["group", "create", "mailer"]);
   const enabled = async () => (await cluster.json(["group", "show", "mailer"]))[0].enabled;

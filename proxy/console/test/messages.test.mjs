@@ -5,7 +5,7 @@ import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { newFolder } from "./harness/cluster.mjs";
-import { open, startCluster, until } from "./harness/index.mjs";
+import { ADMIN, open, startCluster, until } from "./harness/index.mjs";
 
 const cluster = await startCluster();
 const send = async (topic, messages) => {
@@ -108,6 +108,30 @@ test("a message shows its exact body and its state in each group", async (t) => 
   await body.getByText("1180.90").waitFor({ state: "detached" });
   await tab.page.keyboard.press("Escape");
   await tab.page.locator(".detail").waitFor({ state: "detached" });
+});
+
+test("a message shows each recorded delivery with its client, user, attempt and outcome", async (t) => {
+  const secured = await startCluster({ auth: true });
+  const { api } = secured;
+  await api("PUT", "/v1/topics/charges", { queues: 1, recordDeliveries: true });
+  await api("PUT", "/v1/groups/ledger", {});
+  const { ids } = await api("POST", "/v1/topics/charges/messages", [{ body: "19.90" }]);
+  await api("POST", "/v1/groups/ledger/reset", { topic: "charges", to: "start" });
+  const receiptsOf = async (instance) => {
+    const path = `/v1/groups/ledger/receive?topic=charges&waitMs=1000&instance=${instance}`;
+    return [await until("a delivery", async () => (await api("POST", path)).messages[0]?.receipt)];
+  };
+  await api("POST", "/v1/groups/ledger/change-invisible", { receipts: await receiptsOf("pod-1"), invisibleMs: 0 });
+  const receipts = await receiptsOf("pod-2");
+
+  const tab = await open(t, secured, `#/topics/charges?message=${ids[0]}`, { account: ADMIN });
+  const entry = (text) => tab.page.locator(".trail li").filter({ hasText: text }).waitFor();
+  await entry(/ledger received it, and asked for a retry\s*Attempt 1 · client pod-1 · user admin/);
+  await entry(/ledger received it, and has not answered\s*Attempt 2 · client pod-2 · user admin/);
+  await api("POST", "/v1/groups/ledger/ack", { receipts });
+  await entry(/ledger received and acknowledged it\s*Attempt 2 · client pod-2 · user admin/);
+  await tab.audit("message-deliveries");
+  await secured.stop();
 });
 
 test("a message is sent in four clicks, and an edited copy in five", async (t) => {

@@ -75,6 +75,26 @@ test("the search box opens a topic, or a message by either id or its key, with o
   await tab.page.getByRole("combobox").waitFor({ state: "detached" });
 });
 
+test("the search box shows the sender of a message, and the state of one that is not in its topic", async (t) => {
+  await cluster.cli(["pub", "invoices", "--key", "order-4711", "paid"]);
+  for (const topic of ["reminders", "surveys"]) {
+    await cluster.cli(["topic", "create", topic, "--kind", "delay"]);
+    await cluster.cli(["pub", topic, "--delay", "2h", "--key", "order-4711", "later"]);
+  }
+  const cancel = () => cluster.api("POST", "/v1/timers/cancel?topic=reminders&key=order-4711");
+  await until("the cancellation", async () => (await cancel()).cancelled === 1);
+  await Promise.all([findable(cluster, "order-4711", "messages"), findable(cluster, "order-4711", "held", 2)]);
+
+  const tab = await open(t, cluster);
+  await tab.click(/^Name, key or id/);
+  await tab.page.getByRole("combobox").fill("order-4711");
+  const option = (note) => tab.control(new RegExp(`^order-4711 ${note} · .* · from 127\\.0\\.0\\.1`));
+  for (const note of ["invoices", "Delayed · surveys", "Cancelled · reminders"]) await option(note).waitFor();
+  await tab.audit("search-held");
+  await option("Cancelled · reminders").click();
+  await tab.see("This message was cancelled, and is not delivered.");
+});
+
 test("the search box lists topics, rules and flows, and the arrow keys choose one", async (t) => {
   await findable(shop, "sales-by", "topics");
   const tab = await open(t, shop);

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { test } from "node:test";
-import { open, startCluster, until } from "./harness/index.mjs";
+import { newFolder } from "./harness/cluster.mjs";
+import { freePort, open, startCluster, startProcess, until } from "./harness/index.mjs";
 import { importSource } from "./harness/source.mjs";
 
 const cluster = await startCluster();
@@ -153,6 +154,74 @@ test("a shorter retention needs consent, and a stored one waits for it", async (
   assert.equal((await retentionOf("%DLQ%audit")).timeMs, null);
   await cluster.shell(command.replace("unlimited", "30d"));
   assert.equal((await retentionOf("%DLQ%audit")).timeMs, 30 * 86_400_000);
+});
+
+test("deduplication and recorded deliveries are settings, not attributes", async (t) => {
+  const attributes = async (name) => (await cluster.api("GET", `/v1/topics/${name}`)).brokers[0].attributes;
+  const stored = async (name) => {
+    const all = await attributes(name);
+    return [all["dedup.window.ms"], all["dedup.key"], all["record.deliveries"]];
+  };
+  const tab = await open(t, cluster, "#/topics");
+  await tab.click("Create topic");
+  await tab.fill("Name", "charges");
+  await tab.fill("Deduplication window", "10");
+  await tab.see("Enter a duration above 0");
+  await tab.fill("Deduplication window", "10m");
+  await tab.fill("Deduplication key", "KEYS");
+  await tab.click("Record deliveries");
+  await tab.audit("topic-deduplication");
+  await cluster.shell((await tab.command()).replace("charges", "refunds"));
+  await tab.click("Create");
+  await tab.see("This topic has no messages yet.");
+  assert.deepEqual(await stored("charges"), ["600000", "KEYS", "true"]);
+  assert.deepEqual(await attributes("refunds"), await attributes("charges"));
+
+  await tab.click("Settings");
+  const facts = tab.page.locator(".facts");
+  await facts.getByText("10 min").waitFor();
+  assert.match(await facts.innerText(), /Deduplication key\s+KEYS\s+Record deliveries\s+On/);
+  assert.doesNotMatch(await tab.page.getByRole("main").innerText(), /dedup\.|record\./);
+  await tab.audit("topic-deduplication-settings");
+
+  await tab.click("Edit settings");
+  assert.equal(await tab.page.locator(".pair-list input").count(), 0);
+  await tab.fill("Deduplication key", "");
+  await cluster.shell((await tab.command()).replace("charges", "refunds"));
+  await tab.click("Save");
+  await facts.getByText("Message id").waitFor();
+  assert.deepEqual(await stored("charges"), ["600000", undefined, "true"]);
+  assert.deepEqual(await attributes("refunds"), await attributes("charges"));
+
+  await tab.click("Edit settings");
+  await tab.fill("Deduplication window", "");
+  await tab.click("Record deliveries");
+  assert.equal(await tab.command(), "ferromq topic update charges --dedup-window off --record-deliveries false");
+  await tab.click("Save");
+  await tab.gone("Deduplication key");
+  assert.deepEqual(await stored("charges"), [undefined, undefined, undefined]);
+});
+
+test("a window that closes a broker group to senders needs consent", async (t) => {
+  const wide = await startCluster();
+  const ports = { listenPort: await freePort(), haListenPort: await freePort(), httpPort: "off" };
+  const store = { storePathRootDir: newFolder(), mappedFileSizeCommitLog: 64 << 20 };
+  const keys = { namesrvAddr: wide.nameserver, brokerName: "broker-b", brokerIP1: "127.0.0.1", ...ports, ...store };
+  const second = startProcess(["server", "broker", ...Object.entries(keys).map((pair) => `--set=${pair.join("=")}`)]);
+  await until("two broker groups", async () => (await wide.api("GET", "/v1/brokers")).total === 2);
+  await wide.cli(["topic", "create", "charges"]);
+
+  const tab = await open(t, wide, "#/topics/charges/settings");
+  await tab.click("Edit settings");
+  await tab.fill("Deduplication window", "1h");
+  await tab.see("make charges read-only on broker-b");
+  assert.ok(await tab.control("Save").isDisabled());
+  await tab.picture("topic-confined");
+  await tab.click("I accept these consequences");
+  await tab.click("Save");
+  await tab.page.getByRole("row", { name: /broker-b.*Read only/ }).waitFor();
+  assert.equal(await tab.page.getByRole("main").locator(".notice").count(), 0);
+  await Promise.all([second.stop(), wide.stop()]);
 });
 
 test("a topic is deleted in five clicks, after a dry run and its typed name", async (t) => {

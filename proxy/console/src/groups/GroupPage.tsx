@@ -38,10 +38,13 @@ import { Overview } from "./Overview";
 import { groupLabel, ownerOf } from "./owner";
 import { ResetDialog, UndoNotice } from "./ResetDialog";
 import { enableCommand } from "./settings";
-import { InFlight, Members, Queues, Settings } from "./tabs";
+import { InFlight, Instances, Members, Queues, Settings } from "./tabs";
 import { t } from "./texts";
 
-const TABS = ["overview", "queues", "members", "in-flight", "settings"] as const;
+const TABS = ["overview", "queues", "members", "instances", "in-flight", "settings"] as const;
+
+const tabsOf = (group: Schema<"GroupDetail"> | undefined) =>
+  TABS.filter((id) => id !== "instances" || group?.settings.model === "broadcasting");
 
 export function GroupPage(props: { name: string; tab: string }) {
   const path = { group: props.name };
@@ -53,8 +56,8 @@ export function GroupPage(props: { name: string; tab: string }) {
     await post(paused ? "/v1/groups/{group}/pause" : "/v1/groups/{group}/resume", { path });
     toast(paused ? t.pausedNow(shown) : t.resumed(shown));
   });
-  const tab = TABS.find((it) => it === props.tab) ?? "overview";
   const group = query.data;
+  const tab = (group ? tabsOf(group) : TABS).find((it) => it === props.tab) ?? "overview";
   const resource = `Group:${name}`;
   const parent = { label: common.pages.groups, href: href(["groups"]) };
   const close = () => setDialog(undefined);
@@ -119,6 +122,7 @@ export function GroupPage(props: { name: string; tab: string }) {
     <>
       <State group={name} of={group} badge />
       {group.kafkaType && <Badge>{t.kafkaTypes[group.kafkaType]}</Badge>}
+      {group.settings.model === "broadcasting" && <Badge>{t.models.broadcasting}</Badge>}
       {group.ordered && <Badge>{t.ordered}</Badge>}
       {group.system && <Badge>{t.system}</Badge>}
     </>
@@ -153,6 +157,7 @@ export function GroupPage(props: { name: string; tab: string }) {
               {tab === "overview" && <Overview group={group} />}
               {tab === "queues" && <Queues group={group} />}
               {tab === "members" && <Members group={group} />}
+              {tab === "instances" && <Instances group={name} />}
               {tab === "in-flight" && <InFlight group={name} />}
               {tab === "settings" && <Settings group={group} open={setDialog} />}
             </>
@@ -189,7 +194,7 @@ function GroupTabs(props: { name: string; group: Schema<"GroupDetail"> | undefin
     members: group && format.count(group.memberList.length),
     "in-flight": group?.inFlight ? format.count(group.inFlight) : undefined,
   };
-  const tabs = TABS.map((id) => ({
+  const tabs = tabsOf(group).map((id) => ({
     id,
     label: t.tabs[id],
     href: href(id === "overview" ? ["groups", name] : ["groups", name, id]),

@@ -58,6 +58,17 @@ export function Overview({ group }: Props) {
         </Notice>
       )}
       {group.state === "broadcasting" && <Notice>{t.broadcasting}</Notice>}
+      {group.settings.model === "broadcasting" && (
+        <Notice
+          action={
+            <Button compact href={href(["groups", name, "instances"])}>
+              {t.showInstances}
+            </Button>
+          }
+        >
+          {t.lagOfSlowest}
+        </Notice>
+      )}
       {!!deadLetters && (
         <Notice action={dead}>{t.hadDeadLetters(deadLetters, format.relative(lastDeadLetterMs))}</Notice>
       )}

@@ -34,7 +34,9 @@ export function sdk({ language, version }: { language?: string | null; version?:
   return [name, version?.replace(/^V(?=\d)/, "").replaceAll("_", ".")].filter(Boolean).join(" ");
 }
 
-export function Attributes({ attributes }: { attributes: Record<string, string> }) {
-  const pairs = Object.entries(attributes).map(([name, value]) => `${name}=${value}`);
+export function Attributes({ attributes, without }: { attributes: Record<string, string>; without?: string[] }) {
+  const pairs = Object.entries(attributes)
+    .filter(([name]) => !without?.includes(name))
+    .map(([name, value]) => `${name}=${value}`);
   return pairs.length > 0 ? <code>{pairs.join(", ")}</code> : <span class="muted">{format.UNKNOWN}</span>;
 }

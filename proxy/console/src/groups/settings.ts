@@ -9,6 +9,11 @@ export function nameProblem(name: string, lengthMax: number): string | false {
   return name.length > lengthMax && t.nameLength(lengthMax);
 }
 
+export const DURATION = /^(?=.*[1-9])(\d+(ms|[dhms]))+$/;
+
+/** A sentence that says why a text is neither empty nor a duration. */
+export const durationProblem = (text: string) => text !== "" && !DURATION.test(text) && t.durationProblem;
+
 /** The attributes that differ. A removed attribute has an empty value. */
 export function changedAttributes(before: Pair[], after: Pair[]): Record<string, string> {
   const [old, now] = [new Map(before), new Map(after.map(([name, value]) => [name.trim(), value.trim()]))];

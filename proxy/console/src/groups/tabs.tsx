@@ -1,5 +1,5 @@
-// The tabs of a group after the first: queues, members, messages in flight and settings.
-import { CircleCheck, Layers, Pencil, Plug, Trash2 } from "lucide-preact";
+// The tabs of a group after the first: queues, members, instances, messages in flight and settings.
+import { CircleCheck, Layers, Pencil, Plug, Radio, Trash2 } from "lucide-preact";
 import { visible } from "../body/BodyViewer";
 import {
   Badge,
@@ -21,6 +21,7 @@ import {
 } from "../kit";
 import { position } from "../messages/message";
 import { Attributes, count, Name, sdk, wait } from "./cells";
+import { Lanes } from "./Lanes";
 import { LocalList } from "./LocalList";
 import { enableCommand, receiveCommand } from "./settings";
 import { t } from "./texts";
@@ -104,9 +105,26 @@ export function Members({ group }: Props) {
         rows={rows}
         rowKey={(it) => `${it.client} ${it.address}`}
         sort="name"
-        keys={{ name: (it) => it.client, version: sdk, queues: (it) => it.queues }}
+        keys={{
+          name: (it) => it.client,
+          user: (it) => it.user,
+          lane: (it) => it.lane,
+          version: sdk,
+          queues: (it) => it.queues,
+        }}
         columns={[
           { title: t.client, sort: "name", class: "mono", cell: (it) => it.client },
+          rows.some((member) => member.user) && {
+            title: t.user,
+            sort: "user",
+            optional: true,
+            cell: (member) => <Name>{member.user || format.UNKNOWN}</Name>,
+          },
+          rows.some((member) => member.lane) && {
+            title: t.lane,
+            sort: "lane",
+            cell: (member) => <Name>{member.lane ?? format.UNKNOWN}</Name>,
+          },
           { title: t.address, class: "mono muted", optional: true, cell: (it) => it.address },
           { title: t.sdk, sort: "version", cell: (it) => <Name>{sdk(it)}</Name> },
           { title: t.tabs.queues, sort: "queues", number: true, cell: (it) => count(it.queues) },
@@ -126,6 +144,30 @@ export function Members({ group }: Props) {
         empty={<Empty icon={Plug}>{t.noMembers}</Empty>}
       />
     </>
+  );
+}
+
+export function Instances({ group }: { group: string }) {
+  const list = usePagedList(
+    ["instances", group],
+    (query, signal) => get("/v1/groups/{group}/instances", { path: { group }, query, signal }),
+    { sort: "-lag" },
+  );
+  return (
+    <ListCard<Schema<"GroupInstance">>
+      list={list}
+      label={t.tabs.instances}
+      filter={t.filterInstances}
+      rowKey={(row) => `${row.instance} ${row.topic}`}
+      columns={[
+        { title: t.instance, sort: "name", class: "mono fill", cell: (row) => visible(row.instance) },
+        { title: t.topic, class: "muted", cell: (row) => <Name>{shownName(row.topic)}</Name> },
+        { title: t.lag, sort: "lag", number: true, cell: (row) => count(row.lag) },
+        { title: t.inFlight, sort: "inFlight", number: true, optional: true, cell: (row) => count(row.inFlight) },
+        { title: t.absent, sort: "absentMs", number: true, optional: true, cell: (row) => wait(row.absentMs) },
+      ]}
+      empty={<Empty icon={Radio}>{t.noInstances}</Empty>}
+    />
   );
 }
 
@@ -173,6 +215,7 @@ export function InFlight({ group }: { group: string }) {
 
 export function Settings({ group, open }: Props & { open: (dialog: "edit" | "delete") => void }) {
   const { settings } = group;
+  const broadcasts = settings.model === "broadcasting";
   const [resource, reserved] = [`Group:${group.name}`, group.system && t.reserved];
   const edit = (
     <Button compact icon={Pencil} needs={["Update", resource]} disabled={reserved} onClick={() => open("edit")}>
@@ -185,13 +228,21 @@ export function Settings({ group, open }: Props & { open: (dialog: "edit" | "del
         <Facts
           facts={[
             [t.delivery, settings.enabled ? t.enabled : t.states.paused],
+            [
+              t.model,
+              <>
+                {t.models[settings.model]} <span class="muted">· {t.modelHints[settings.model]}</span>
+              </>,
+            ],
+            broadcasts && [t.instanceExpiry, <code>{settings.instanceExpiry}</code>],
             [t.order, settings.ordered ? t.inOrder : t.anyOrder],
             [t.retries, t.retriesText(settings.retries)],
-            [t.broadcast, settings.broadcast ? t.allowed : t.notAllowed],
+            [t.remotingClients, settings.allowRemotingBroadcast ? t.mayKeepOffsets : t.mayNotKeepOffsets],
             [t.attributes, <Attributes attributes={settings.attributes} />],
           ]}
         />
       </Card>
+      {!broadcasts && <Lanes group={group} />}
       <Card padded>
         <div class="row wrap">
           <p class="muted grow">{group.paused ? t.resumeHint : t.pauseHint}</p>

@@ -50,6 +50,16 @@ const STEPS: Record<Step["kind"], Mark> = {
   redriven: [Undo2, "muted"],
 };
 
+const OUTCOMES: Record<Schema<"DeliveryOutcome">, Mark> = {
+  open: [CircleDashed, "muted"],
+  pulled: [Circle, "muted"],
+  acknowledged: [CircleCheck, "good"],
+  returned: [RotateCw, "warn"],
+  released: [Undo2, "muted"],
+  expired: [Clock, "warn"],
+  dead: [CircleX, "bad"],
+};
+
 /** A consumer in one of these states has just made the step, so one entry shows both. */
 const RESULTS: Partial<Record<Step["kind"], Consumer["state"][]>> = {
   delivered: ["consumed"],
@@ -84,7 +94,8 @@ function Trail({ trace: { message, timeline, consumers, warnings } }: { trace: S
     .toSorted((a, b) => rank(a) - rank(b))
     .map((consumer) => {
       const step = latest.get(keyOf(consumer));
-      return { consumer, step: step && RESULTS[step.kind]?.includes(consumer.state) ? step : undefined };
+      const isResult = step && !step.delivery && RESULTS[step.kind]?.includes(consumer.state);
+      return { consumer, step: isResult ? step : undefined };
     });
   const resultOf = new Map(states.map(({ step, consumer }) => [step, consumer]));
   const storedAtOnce = ({ kind, atMs }: Step) =>
@@ -146,20 +157,23 @@ function StepTime({ step: { atMs, consumer }, storedMs }: { step: Step; storedMs
 }
 
 function StepEntry({ step, storedMs }: { step: Step; storedMs: number }) {
+  const { delivery } = step;
   const facts = [
     step.attempt != null && step.attempt > 0 && t.attempt(step.attempt),
+    delivery?.client && t.byClient(delivery.client),
+    delivery?.user && t.byUser(delivery.user),
     step.status != null && `HTTP ${step.status}`,
     step.tookMs != null && format.duration(step.tookMs),
   ].filter(Boolean);
   const own = !step.consumer;
   return (
     <Entry
-      mark={STEPS[step.kind]}
+      mark={delivery ? OUTCOMES[delivery.outcome] : STEPS[step.kind]}
       end={<StepTime step={step} storedMs={storedMs} />}
       detail={own ? undefined : [...facts, step.detail && translated(step.detail)].filter(Boolean).join(" · ")}
     >
       {step.consumer && <Name consumer={step.consumer} />}{" "}
-      <span class={own ? undefined : "muted"}>{t.stepKinds[step.kind]}</span>{" "}
+      <span class={own ? undefined : "muted"}>{delivery ? t.outcomes[delivery.outcome] : t.stepKinds[step.kind]}</span>{" "}
       {step.kind === "sent" && step.detail && <span class="muted mono">{step.detail.replace(/:0$/, "")}</span>}
     </Entry>
   );

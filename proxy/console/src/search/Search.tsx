@@ -34,16 +34,19 @@ function choose(result: Result) {
   go(result.href);
 }
 
+/** Several sends of one message id have the same address. */
+const keyOf = (result: Result | undefined) => result && `${result.href} ${result.kind === "message" && result.note}`;
+
 function SearchDialog() {
   const [text, setText] = useState("");
-  // The selection is an address, not a position, so results that arrive later do not change it.
+  // The selection is a result, not a position, so results that arrive later do not change it.
   const [selected, setSelected] = useState<string | undefined>(undefined);
   const [entered, setEntered] = useState(false);
   const q = text.trim();
   const { results, pending, settled, error, retry, missing, notSearched, failed } = useResults(q);
   const index = Math.max(
     0,
-    results.findIndex((result) => result.href === selected),
+    results.findIndex((result) => keyOf(result) === selected),
   );
   const active = results[index];
 
@@ -64,7 +67,7 @@ function SearchDialog() {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (event.isComposing || (!step && event.key !== "Enter")) return;
     event.preventDefault();
-    if (step) setSelected(results.at((index + step) % results.length)?.href);
+    if (step) setSelected(keyOf(results.at((index + step) % results.length)));
     else setEntered(true);
   };
   return (
@@ -101,7 +104,7 @@ function SearchDialog() {
             result={result}
             at={at}
             active={at === index}
-            onPoint={() => setSelected(result.href)}
+            onPoint={() => setSelected(keyOf(result))}
           />
         ))}
       </div>

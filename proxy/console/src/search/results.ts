@@ -1,5 +1,5 @@
 // Finds pages, names and messages for the search box.
-import { Layers, type LucideIcon, Mail, Server, Users } from "lucide-preact";
+import { Hourglass, Layers, type LucideIcon, Mail, Server, Users } from "lucide-preact";
 import { menu } from "../frame/pages";
 import { common, format, href, shownName, texts, useGet, useQuery } from "../kit";
 import frameEn from "../texts/frame.en";
@@ -12,6 +12,7 @@ const LIMIT = 6;
 /** Retries and dead letters are newer than their original, which must still be among the results. */
 const MATCHES_MAX = 50;
 const COPY = /^%(DLQ|RETRY)%([^+]+)/;
+const PREFIX = /^(id|key):/;
 const ONCE = { refreshMs: 0, delayMs: 100 };
 
 /** This code needs the texts of several areas, so it is not part of the first page. */
@@ -32,7 +33,7 @@ export interface Result {
 }
 
 export function useResults(q: string) {
-  const forMessages = /^(id|key):/.test(q);
+  const forMessages = PREFIX.test(q);
   const names = useGet("/v1/search", q && !forMessages ? { query: { q, only: "names", limit: LIMIT } } : null, ONCE);
   // This search reads the brokers' indexes, so it waits for a pause in typing.
   const messages = useGet("/v1/search", q ? { query: { q, only: "messages", limit: MATCHES_MAX } } : null, {
@@ -67,15 +68,21 @@ export function useResults(q: string) {
     .toSorted((a, b) => Number(COPY.test(a.topic)) - Number(COPY.test(b.topic)))
     .slice(0, LIMIT)
     .map((message): Result => {
-      const { topic, keys, id, storedMs } = message;
+      const { topic, keys, id } = message;
       const [, kind, group = ""] = topic.match(COPY) ?? [];
       const place = kind ? (kind === "DLQ" ? t.deadLetterOf : t.retryOf)(shownName(group)) : shownName(topic);
-      const note = `${place} · ${format.dateTime(storedMs)}`;
+      const note = `${place} · ${origin(message)}`;
       return { kind: "message", icon: Mail, name: keys || id, note, href: href(["topics", topic], { message: id }) };
     });
+  const held = (messages.data?.held ?? []).slice(0, LIMIT).map((message): Result => {
+    const { topic, id, state } = message;
+    const note = `${t.heldStates[state]} · ${shownName(topic)} · ${origin(message)}`;
+    const name = q.replace(PREFIX, "");
+    return { kind: "message", icon: Hourglass, name, note, href: href(["topics", topic], { message: id }) };
+  });
   const rank = ({ name, system }: Result) =>
     name === q ? 0 : system ? 3 : name.toLowerCase().startsWith(q.toLowerCase()) ? 1 : 2;
-  const results = [...named.toSorted((a, b) => rank(a) - rank(b)), ...found];
+  const results = [...named.toSorted((a, b) => rank(a) - rank(b)), ...found, ...held];
   const namesPending = names.loading || others.loading || whole.loading;
   return {
     results,
@@ -90,6 +97,10 @@ export function useResults(q: string) {
     notSearched: messages.data?.topicsNotSearched ?? 0,
   };
 }
+
+/** A sender has the port 0 if only its host is known. */
+const origin = ({ storedMs, sender }: { storedMs: number; sender: string }) =>
+  `${format.time(storedMs)} · ${t.sentBy(sender.replace(/:0$/, ""))}`;
 
 /** The shortest matching names of each kind. */
 function matching(all: Result[], q: string): Result[] {

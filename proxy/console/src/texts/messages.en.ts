@@ -184,6 +184,17 @@ export default {
     dead: "made it a dead letter",
     redriven: "got it again by a redrive",
   },
+  outcomes: {
+    open: "received it, and has not answered",
+    pulled: "pulled it",
+    acknowledged: "received and acknowledged it",
+    returned: "received it, and asked for a retry",
+    released: "received it, and gave it back untried",
+    expired: "received it, and did not answer in time",
+    dead: "received it, and gave up",
+  },
+  byClient: (client: string) => `client ${client}`,
+  byUser: (user: string) => `user ${user}`,
   consumedBy: { group: "has consumed it", rule: "has delivered it", flow: "has processed it" },
   states: {
     waiting: "has not reached it",
@@ -193,7 +204,7 @@ export default {
     retrying: "is retrying it",
     dead: "gave up on it",
     purged: "gave up; the dead letter was purged",
-    broadcast: "broadcasts, so its state is unknown",
+    broadcast: "broadcasts, so each instance has its own state",
     unknown: "did not report its state",
   },
 

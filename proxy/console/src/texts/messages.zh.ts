@@ -181,6 +181,17 @@ export default {
     dead: "将其转为死信",
     redriven: "收到重新投递的死信",
   },
+  outcomes: {
+    open: "收到消息，尚未应答",
+    pulled: "拉取了消息",
+    acknowledged: "收到消息并已确认",
+    returned: "收到消息并要求重试",
+    released: "收到消息，未处理即退回",
+    expired: "收到消息，但未及时应答",
+    dead: "收到消息，最终放弃处理",
+  },
+  byClient: (client) => `客户端 ${client}`,
+  byUser: (user) => `用户 ${user}`,
   consumedBy: { group: "已消费", rule: "已投递", flow: "已处理" },
   states: {
     waiting: "尚未消费到此消息",
@@ -190,7 +201,7 @@ export default {
     retrying: "正在重试",
     dead: "已将其转为死信",
     purged: "已将其转为死信，死信已清除",
-    broadcast: "使用广播消费，状态未知",
+    broadcast: "使用广播消费，每个实例有各自的状态",
     unknown: "未报告状态",
   },
 

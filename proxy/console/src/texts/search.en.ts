@@ -49,6 +49,16 @@ export default {
   lag: (lag: string) => `lag ${lag}`,
   deadLetterOf: (group: string) => `dead letter of ${group}`,
   retryOf: (group: string) => `retry of ${group}`,
+  sentBy: (sender: string) => `from ${sender}`,
+  heldStates: {
+    delayed: "Delayed",
+    cancelled: "Cancelled",
+    open: "Open transaction",
+    rolledBack: "Rolled back",
+    discarded: "Discarded transaction",
+    delivered: "No longer in its topic",
+    ended: "Ended transaction",
+  },
   searching: "Searching…",
   nothingPermitted: (q: string) =>
     `“${q}” was not found among the names that you may see and the messages that you may read.`,

@@ -21,6 +21,7 @@ import {
 } from "../kit";
 import { type Pair, PairList, repeatedName } from "../messages/PairList";
 import { reportText } from "../texts/reports";
+import { DELIVERY_ATTRIBUTES, DeliveryFields, deliveryChange, deliveryOf } from "./delivery";
 import { useHazards } from "./hazards";
 import { changeOf, limitsOf, RETENTION_ATTRIBUTES, RetentionFields } from "./retention";
 import { t } from "./texts";
@@ -28,15 +29,22 @@ import { t } from "./texts";
 export const KINDS = ["normal", "fifo", "delay", "transaction", "priority", "lite", "mixed"] as const;
 const ACCESSES = ["read-write", "read", "write", "none"] as const;
 /** The attributes that have a field of their own, or that identify the topic. */
-const OWN_FIELDS = ["message.type", "cleanup.policy", "kafka.id", "kafka.name"];
+const OWN_FIELDS = ["message.type", "cleanup.policy", "kafka.id", "kafka.name", ...DELIVERY_ATTRIBUTES];
 const NAME_BYTES_MAX = 127;
 
 /** Compacted topics, topics of the type LITE and those on RocketMQ's brokers have only attributes for their retention. */
 const canHaveLimits = (topic: Schema<"TopicDetail"> | undefined) =>
   !topic || (topic.retention != null && topic.kind !== "lite");
 
-/** The hazards that take messages or their order from their readers, and that the user must accept explicitly. */
-const LOSSES = ["shortensRetention", "hidesMessages", "hidesArchivedEvents", "losesUncopiedMessages", "movesOrderKeys"];
+/** The hazards that take messages, their order or queues from clients, and that the user must accept explicitly. */
+const LOSSES = [
+  "shortensRetention",
+  "hidesMessages",
+  "hidesArchivedEvents",
+  "losesUncopiedMessages",
+  "movesOrderKeys",
+  "confinesTopic",
+];
 
 const losesMessages = ({ hazards = [] }: Schema<"Saved">) => hazards.some(({ kind }) => LOSSES.includes(kind));
 
@@ -50,6 +58,7 @@ function valuesOf(topic: Schema<"TopicDetail"> | undefined) {
     access: topic?.access ?? "read-write",
     compacted: topic?.compacted ?? false,
     limits: limitsOf(topic?.retention),
+    delivery: deliveryOf(attributes),
     pairs: Object.entries(attributes).filter(([name]) => !own.includes(name)) as Pair[],
   };
 }
@@ -68,8 +77,10 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
   const attributes = changedAttributes(before.pairs, form.pairs);
   const hasLimits = editing ? canHaveLimits(props.topic) : !form.compacted && form.kind !== "lite";
   const limits = changeOf(before.limits, hasLimits ? form.limits : before.limits);
+  const delivery = deliveryChange(before.delivery, form.compacted ? { ...form.delivery, window: "" } : form.delivery);
   const change = {
     ...limits.body,
+    ...delivery.body,
     kind: changed("kind"),
     queues: changed("queues"),
     access: changed("access"),
@@ -92,10 +103,15 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
     queues: change.queues,
     access: change.access,
     ...limits.flags,
-    attribute: attributeFlags({ ...attributes, ...(change.compacted && { "cleanup.policy": "COMPACTION" }) }),
+    ...delivery.flags,
+    attribute: attributeFlags({
+      ...attributes,
+      ...delivery.attributes,
+      ...(change.compacted && { "cleanup.policy": "COMPACTION" }),
+    }),
   });
   const dryRun = {
-    key: unchanged || limits.problem ? null : body,
+    key: unchanged || limits.problem || delivery.problem ? null : body,
     load: preview,
     show: (plan: Schema<"Saved">) => <Plan plan={plan}>{losesMessages(plan) && hazards.consent}</Plan>,
     refuses: (plan: Schema<"Saved">) => losesMessages(plan) && !hazards.force,
@@ -107,7 +123,7 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
       action={editing ? t.save : t.createAction}
       command={editing && unchanged ? undefined : command}
       danger={warned && !unchanged}
-      disabled={problem || limits.problem || repeatedName(form.pairs)}
+      disabled={problem || limits.problem || delivery.problem || repeatedName(form.pairs)}
       basis={versionOf(props.topic)}
       dryRun={editing ? dryRun : undefined}
       run={() => put("/v1/topics/{topic}", { path, body: { ...body, force: warned || hazards.force === true } })}
@@ -136,6 +152,7 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
         <Checkbox label={t.compactedChoice} {...bind("compacted")} />
       )}
       {hasLimits && <RetentionFields before={before.limits} {...bind("limits")} />}
+      <DeliveryFields compacted={form.compacted} {...bind("delivery")} />
       <PairList
         label={t.attributes}
         add={t.addAttribute}

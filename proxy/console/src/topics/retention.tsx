@@ -1,5 +1,6 @@
 // Shows and changes the retention of a topic.
 import { useState } from "preact/hooks";
+import { DURATION } from "../groups/settings";
 import {
   ActionDialog,
   ApiError,
@@ -47,7 +48,6 @@ const SIZE_UNITS: Units = [
   ["KB", 1e3],
   ["B", 1],
 ];
-const TIME = /^(?=.*[1-9])(\d+(ms|[dhms]))+$/;
 const SIZE = /^(?=.*[1-9])\d+(\.\d+)? ?([kmgt]i?)?b?$/i;
 
 /** The values of the fields. An empty size is unlimited. */
@@ -64,12 +64,14 @@ function exact(value: number | null | undefined, units: Units): string {
   return `${value / factor}${name}`;
 }
 
+export const exactTime = (ms: number | null | undefined) => exact(ms, TIME_UNITS);
+
 export function limitsOf(retention: Retention | null | undefined): Limits {
   if (!retention) return { mode: "default", time: "", size: "" };
 
   const size = exact(retention.bytes, SIZE_UNITS);
   if (retention.defaultTime) return { mode: "default", time: "", size };
-  return { mode: retention.timeMs == null ? "unlimited" : "limited", time: exact(retention.timeMs, TIME_UNITS), size };
+  return { mode: retention.timeMs == null ? "unlimited" : "limited", time: exactTime(retention.timeMs), size };
 }
 
 const timeOf = ({ mode, time }: Limits) => (mode === "limited" ? time.trim() : mode);
@@ -80,7 +82,7 @@ export function changeOf(before: Limits, after: Limits) {
   const retention = timeOf(after) === timeOf(before) ? undefined : timeOf(after);
   const retentionBytes = sizeOf(after) === sizeOf(before) ? undefined : sizeOf(after);
 
-  const timeProblem = retention !== undefined && after.mode === "limited" && !TIME.test(retention) && t.timeProblem;
+  const timeProblem = retention !== undefined && after.mode === "limited" && !DURATION.test(retention) && t.timeProblem;
   const sizeProblem =
     retentionBytes !== undefined && retentionBytes !== "unlimited" && !SIZE.test(retentionBytes) && t.sizeProblem;
   return {

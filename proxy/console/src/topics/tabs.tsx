@@ -29,6 +29,7 @@ import {
 } from "../kit";
 import { LITE_TOPIC } from "../messages/message";
 import { termValue } from "../messages/terms";
+import { DELIVERY_ATTRIBUTES, deliveryFacts, hasWindow } from "./delivery";
 import { sizeText } from "./figures";
 import { RetentionFact, timeText } from "./retention";
 import { t } from "./texts";
@@ -242,7 +243,13 @@ export function Settings(
 ) {
   const { topic, reserved, open } = props;
   const resource = `Topic:${topic.name}`;
-  const variants = new Set(topic.brokers.map(({ broker: _, retention: __, ...settings }) => JSON.stringify(settings)));
+  const { attributes = {} } = topic.brokers[0] ?? {};
+  // A topic with a deduplication window is writable on only one broker group.
+  const variants = new Set(
+    topic.brokers.map(({ broker: _, retention: __, access, ...settings }) =>
+      JSON.stringify([settings, hasWindow(attributes) || access]),
+    ),
+  );
   const edit = (
     <Button compact icon={Pencil} needs={["Update", resource]} disabled={reserved} onClick={() => open("edit")}>
       {t.edit}
@@ -273,6 +280,7 @@ export function Settings(
               t.sizeLimit,
               topic.retention.bytes == null ? t.retentionModes.unlimited : format.bytes(topic.retention.bytes),
             ],
+            ...deliveryFacts(attributes),
           ]}
         />
       </Card>
@@ -302,7 +310,11 @@ export function Settings(
               optional: true,
               cell: ({ retention }) => (retention ? timeText(retention) : format.UNKNOWN),
             },
-            { title: t.attributes, class: "fill lines", cell: (it) => <Attributes attributes={it.attributes} /> },
+            {
+              title: t.attributes,
+              class: "fill lines",
+              cell: (it) => <Attributes attributes={it.attributes} without={DELIVERY_ATTRIBUTES} />,
+            },
           ]}
         />
       </Card>
