@@ -12,6 +12,7 @@ use broker_state::pops::ledger::Ledger;
 use broker_state::pops::{Kind, PopSubscription};
 use protocol::broadcast::{self, InstanceProgress};
 use protocol::header::pop::{JoinBroadcast, LeaveBroadcast, ListInstances, PopMessage};
+use protocol::name;
 use protocol::reply::Refusal;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -175,6 +176,25 @@ pub fn step(broker: &Broker) {
 
             if let Err(error) = follow_slowest(broker, &subscription) {
                 warn!(%group, %error, "cannot record the position of a broadcasting group");
+            }
+        }
+        skip_unpopped(broker, &group);
+    }
+}
+
+/// Moves a group to the end of the queues in which it has only an offset from before it began to broadcast.
+fn skip_unpopped(broker: &Broker, group: &str) {
+    let offsets = &broker.state.offsets;
+    for topic in offsets.topics_of(group).iter().filter(|topic| name::retry_group(topic).is_none())
+    {
+        let subscription = broker.state.pops.find(group, topic);
+        for (queue_id, offset) in offsets.of_topic(group, topic) {
+            let ledger = subscription.as_ref().and_then(|it| it.pop_queue((Kind::Topic, queue_id)));
+            let queue = broker.store.find_queue(topic, queue_id).filter(|_| ledger.is_none());
+            if let Some(end) =
+                queue.map(|queue| broker.store.max_offset(queue)).filter(|end| *end > offset)
+            {
+                offsets.popped(group, topic, queue_id, end);
             }
         }
     }

@@ -87,10 +87,12 @@ fn a_change_of_the_model_asks_before_it_skips_a_backlog() {
     let site = Site::ours("a");
     site.ok("topic create t --queues 1", "");
     site.ok("pub t", "1\n2\n");
-    site.ok("sub t --group all -n 1", "");
+    site.create_group("all");
+    site.commit("all", "t", 0, 1);
     site.fails("group instances all", "", &["does not broadcast"]);
     site.fails("group update all --model broadcasting", "", &["skip 1 unread message"]);
     site.ok("group update all --model broadcasting --yes", "");
+    site.wait_for_offset("all", "t", 0, 2);
     site.fails("group lane set all canary --share 5 --for-user u", "", &["cannot have lanes"]);
 
     assert!(drain(site.proxy(), "all", "topic=t&instance=a", 0).is_empty());
