@@ -40,4 +40,6 @@ pub struct InstanceProgress {
     pub in_flight: i64,
     /// The time since it was last connected, or has last asked for messages.
     pub absent_ms: i64,
+    /// The time since it has first connected.
+    pub age_ms: i64,
 }

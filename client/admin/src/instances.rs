@@ -39,14 +39,14 @@ impl Admin {
             if !protocol::broadcast::is_on(&config.attributes) {
                 return Ok(Some(Vec::new()));
             }
-            let request = ListInstances { consumer_group: group.to_owned() };
+            let request = ListInstances { consumer_group: group.to_owned(), client_id: None };
             body::<Vec<InstanceProgress>>(&cluster.ask(&master.address, &request).await?.1)
                 .map(Some)
         };
         let Answers { found, missing } = self.ask_masters(ask).await?.existing("group", group)?;
 
         let mut all = BTreeMap::new();
-        for InstanceProgress { instance, topic, lag, in_flight, absent_ms } in
+        for InstanceProgress { instance, topic, lag, in_flight, absent_ms, .. } in
             found.into_iter().flat_map(|(_, part)| part)
         {
             let key = (instance.clone(), topic.clone());

@@ -124,7 +124,6 @@ fn a_file_sets_everything_and_a_switch_names_the_state_that_stays() {
     assert_eq!(a.ok("export", ""), export);
 
     let b = Site::ours("b");
-    b.connect_to(&a);
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["t"], "groups": ["all", "some"]}));
     a.ok("pub t one", "");
     wait_until("the copy of the lanes", || {

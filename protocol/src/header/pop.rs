@@ -224,6 +224,8 @@ header! {
 header! {
     pub struct ListInstances {
         pub consumer_group: String,
+        /// Lists only this instance.
+        pub client_id: Option<String>,
     }
 }
 

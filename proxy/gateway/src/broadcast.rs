@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::body::SubscriptionGroupConfig;
-use protocol::broadcast;
-use protocol::header::pop::{JoinBroadcast, LeaveBroadcast};
+use protocol::broadcast::{self, InstanceProgress};
+use protocol::header::pop::{JoinBroadcast, LeaveBroadcast, ListInstances};
 use remoting::clock;
 use tracing::debug;
 
@@ -27,7 +27,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub struct Instances(Mutex<HashMap<String, Announced>>);
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct Announced {
     connected: Instant,
     /// The times of its last announcement, and of its expiry at the brokers.
@@ -45,23 +45,27 @@ pub(crate) async fn join(
     let now = clock::instant();
     let expiry = Duration::from_millis(broadcast::expiry_ms(&group.attributes).unsigned_abs());
     let key = [&group.group_name, " ", topic, " ", instance].concat();
-    let (connected, is_new) = {
-        let mut all = gateway.instances.0.lock();
-        let known = all.get(&key).filter(|known| now < known.expires);
-        if let Some(known) = known.filter(|known| now - known.at < PERIOD_MAX.min(expiry / 3)) {
+    let known = gateway.instances.0.lock().get(&key).filter(|known| now < known.expires).copied();
+    let connected = match known {
+        Some(known) if now - known.at < PERIOD_MAX.min(expiry / 3) => {
             return age_ms(known.connected);
         }
-
-        let known = known.map(|known| known.connected);
-        let connected = known.or_else(|| gateway.clients.kind_and_start(instance).1).unwrap_or(now);
+        Some(known) => known.connected,
+        None => {
+            let here = gateway.clients.kind_and_start(instance).1.unwrap_or(now);
+            let earlier = Box::pin(first_connection(gateway, &group.group_name, topic, instance));
+            earlier.await.map_or(here, |earlier| earlier.min(here))
+        }
+    };
+    {
+        let mut all = gateway.instances.0.lock();
         if all.len() == all.capacity() {
             all.retain(|_, known| now < known.expires);
         }
         if all.len() < CLIENTS_MAX && instance.len() <= broadcast::NAME_BYTES_MAX {
             all.insert(key, Announced { connected, at: now, expires: now + expiry });
         }
-        (connected, known.is_none())
-    };
+    }
 
     let request = JoinBroadcast {
         consumer_group: group.group_name.clone(),
@@ -70,7 +74,7 @@ pub(crate) async fn join(
         client_age_ms: 0,
     };
     let announced = tokio::spawn(announce(gateway.clone(), request, connected));
-    if is_new {
+    if known.is_none() {
         let _late = tokio::time::timeout(WAIT_MAX, announced).await;
     }
     age_ms(connected)
@@ -78,6 +82,28 @@ pub(crate) async fn join(
 
 pub(crate) fn age_ms(connected: Instant) -> i64 {
     connected.elapsed().as_millis() as i64
+}
+
+/// When an instance has first connected through any proxy. A broker that has joined the topic since then must learn it.
+async fn first_connection(
+    gateway: &Gateway,
+    group: &str,
+    topic: &str,
+    instance: &str,
+) -> Option<Instant> {
+    let route = gateway.route(topic).await.ok().filter(|route| route.brokers.len() > 1)?;
+    let asked = clock::instant();
+    let request =
+        ListInstances { consumer_group: group.to_owned(), client_id: Some(instance.to_owned()) };
+    let ask = async |broker: &str| {
+        let reply =
+            tokio::time::timeout(WAIT_MAX, gateway.backend.ask(broker, &request, Vec::new()));
+        let body = reply.await.ok()?.ok()?.1.body;
+        let all: Vec<InstanceProgress> = protocol::json::read(&body).ok()?;
+        all.into_iter().find(|progress| progress.topic == topic).map(|progress| progress.age_ms)
+    };
+    let ages = join_all(route.brokers.iter().map(|it| ask(&it.broker))).await;
+    asked.checked_sub(Duration::from_millis(ages.into_iter().flatten().max()?.try_into().ok()?))
 }
 
 async fn announce(gateway: Arc<Gateway>, request: JoinBroadcast, connected: Instant) {

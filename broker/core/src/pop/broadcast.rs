@@ -67,14 +67,19 @@ pub fn leave(context: &Context<'_>) -> Outcome {
 /// Code 300282.
 pub fn list(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
-    let ListInstances { consumer_group } = context.header()?;
+    let ListInstances { consumer_group, client_id } = context.header()?;
     let sight = sight(context);
     let mut all = Vec::new();
     for subscription in broker.state.pops.of_group(&consumer_group) {
-        if sight.topic(&subscription.topic) {
-            keep_connected(broker, &subscription);
-            all.extend(subscription.instances().iter().filter_map(|it| progress(broker, it)));
-        }
+        let instances = match &client_id {
+            _ if !sight.topic(&subscription.topic) => continue,
+            Some(name) => Vec::from_iter(subscription.instance_named(name)),
+            None => {
+                keep_connected(broker, &subscription);
+                subscription.instances()
+            }
+        };
+        all.extend(instances.iter().filter_map(|it| progress(broker, it)));
     }
     body(&all)
 }
@@ -86,6 +91,7 @@ fn progress(broker: &Broker, subscription: &PopSubscription) -> Option<InstanceP
         instance: instance.name.to_string(),
         topic: topic.name.to_string(),
         absent_ms: instance.absent_ms(running_ms(broker)),
+        age_ms: clock::now_ms() - instance.since_ms - 1,
         ..InstanceProgress::default()
     };
 

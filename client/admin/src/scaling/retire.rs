@@ -296,6 +296,8 @@ impl RetirePlan {
         }
         let mut moved = Vec::new();
         if report.dependents.is_empty() {
+            // An instance must open the new queues before they adopt the messages that it has had.
+            Box::pin(topic_records::copy_instances(mover)).await?;
             moved = Box::pin(retained::move_all(mover, info, &status)).await?;
             Box::pin(producers::move_all(mover)).await?;
         }

@@ -1,4 +1,4 @@
-//! Moves the deduplication windows and the recorded deliveries of topics.
+//! Moves the deduplication windows, the recorded deliveries and the broadcasting instances of topics.
 //!
 //! A retiring group refuses all sends to a topic with a window, so its receipts are final. The target accepts sends only
 //! when it has them. The source then becomes read-only, which keeps a cancellation from giving the topic two homes.
@@ -6,11 +6,16 @@
 use std::collections::BTreeMap;
 
 use protocol::body::TopicConfig;
+use protocol::broadcast::{self, InstanceProgress};
+use protocol::header::pop::{JoinBroadcast, ListInstances};
 use protocol::header::scaling::{ExportTopicRecords, ImportTopicRecords};
+use protocol::reply::ReplyCode;
 use protocol::{dedup, perm};
+use remoting::clock;
 
 use super::copy::Mover;
 use super::group::Group;
+use crate::cluster::body;
 use crate::error::Error;
 use crate::hazard::Hazard;
 use crate::update::{additions, copy_topic};
@@ -59,6 +64,32 @@ pub(super) async fn close_windows(Mover { source, target, .. }: &Mover) -> Resul
                 ..config
             };
             copy_topic(&source.cluster, &source.address, &closed).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives the target a position for each instance, so that one that is absent now misses nothing there.
+pub(super) async fn copy_instances(Mover { source, target, .. }: &Mover) -> Result<(), Error> {
+    let groups = source.cluster.group_configs(&source.address).await?.subscription_group_table;
+    for (group, _) in groups.into_iter().filter(|(_, it)| broadcast::is_on(&it.attributes)) {
+        let asked = clock::instant();
+        let request = ListInstances { consumer_group: group.clone(), client_id: None };
+        let reply = source.cluster.ask(&source.address, &request).await?.1;
+        for InstanceProgress { instance, topic, age_ms, .. } in body::<Vec<_>>(&reply)? {
+            let client_age_ms = age_ms + asked.elapsed().as_millis() as i64;
+            let join = JoinBroadcast {
+                consumer_group: group.clone(),
+                topic,
+                client_id: instance,
+                client_age_ms,
+            };
+            match target.cluster.ask(&target.address, &join).await {
+                // The topic has continued on another group, or the group may not read now.
+                Err(error)
+                    if error.is(ReplyCode::TopicNotExist) || error.is(ReplyCode::NoPermission) => {}
+                joined => drop(joined?),
+            }
         }
     }
     Ok(())
