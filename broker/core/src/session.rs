@@ -147,6 +147,10 @@ impl connection::Session for Session {
             if self.held.is_none() {
                 self.checked = None;
             }
+            // A connection in this process does not flush again before its next request.
+            if !out.is_paused() {
+                self.sends.commit(&self.broker, out);
+            }
         }
     }
 
