@@ -11,6 +11,7 @@ mod lite;
 mod opened_batches;
 mod pop;
 mod roles;
+mod settings;
 mod stage;
 mod users;
 mod whole_batches;
