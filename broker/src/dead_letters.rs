@@ -5,6 +5,7 @@
 
 pub mod buses;
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -113,7 +114,7 @@ pub fn settle(context: &Context<'_>) -> Outcome {
             ranges.extend(letters.into_iter().map(|range| (*queue, range)));
         }
         let mut change = match retries {
-            Some(retries) => Change::redrive(broker, retries, &ranges)?,
+            Some(retries) => Change::redrive(broker, (group, retries), &ranges)?,
             None => Change::purge(ranges.into_iter().map(|(_, range)| range).collect()),
         };
         // The disk is read without the lock, so another request may have settled the same dead letters.
@@ -199,6 +200,9 @@ struct Change {
     copies: Batch,
     settled: Offsets,
     reply: SettleDeadLettersReply,
+    /// In a broadcasting group, the messages that have a copy. Each instance that fails makes its own dead letter, and
+    /// one copy reaches them all.
+    copied: Option<HashSet<(Vec<u8>, i64, u32)>>,
 }
 
 impl Change {
@@ -207,15 +211,16 @@ impl Change {
             SettleDeadLettersReply { settled: count(&ranges), skipped: 0, next_offset: None };
         let mut settled = Offsets::default();
         ranges.into_iter().for_each(|range| settled.insert(range));
-        Self { copies: Batch::with_limit(BATCH_BYTES_MAX), settled, reply }
+        Self { copies: Batch::with_limit(BATCH_BYTES_MAX), settled, reply, copied: None }
     }
 
     fn redrive(
         broker: &Broker,
-        to: QueueRef,
+        (group, to): (&str, QueueRef),
         ranges: &[(QueueRef, Range<i64>)],
     ) -> Result<Self, Refusal> {
         let mut change = Self::purge(Vec::new());
+        change.copied = broker.state.groups.broadcasts_since_ms(group).map(|_| HashSet::new());
         let mut messages = 0;
         let mut bytes = 0;
         for (from, indexes) in ranges {
@@ -254,6 +259,18 @@ impl Change {
             self.reply.skipped += 1;
             return Ok(());
         }
+        self.settled.insert(index..index + 1);
+        self.reply.settled += 1;
+        if let Some(copied) = &mut self.copied
+            && let Some(id) = properties::get(record.properties, property::UNIQ_KEY)
+        {
+            let topic =
+                properties::get(record.properties, property::RETRY_TOPIC).unwrap_or_default();
+            if !copied.insert(([topic, id].join(&b' '), record.born_timestamp, record.body_crc)) {
+                return Ok(());
+            }
+        }
+
         let mut properties = record.properties.to_vec();
         for name in OF_EARLIER_DELIVERIES {
             properties::remove(&mut properties, name);
@@ -262,8 +279,6 @@ impl Change {
         let message =
             NewMessage { reconsume_times: 0, properties: &[&properties], ..copy(broker, &record) };
         broker.store.push(&mut self.copies, to, &message).map_err(not_pushed)?;
-        self.settled.insert(index..index + 1);
-        self.reply.settled += 1;
         Ok(())
     }
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use broker_state::events::Event;
 use protocol::body::SubscriptionGroupConfig;
+use protocol::broadcast;
+use protocol::level::Feature;
 use protocol::reply::Refusal;
 use remoting::clock;
 
@@ -69,4 +71,22 @@ pub fn for_fifo_topic(
     }
     groups.set_automatic(group, false);
     Ok(groups.get(group).unwrap_or_else(|| config.clone()))
+}
+
+/// Makes an unused group broadcast if a client has created it here, and returns whether it did. The group broadcasts on
+/// other brokers, but is older than this one.
+pub fn for_broadcast(broker: &Broker, group: &str) -> Result<bool, Refusal> {
+    let groups = &broker.state.groups;
+    let _deciding = broker.deciding.lock();
+    let is_new = groups.is_automatic(group)
+        && broker.state.offsets.topics_of(group).is_empty()
+        && broker.store.level().allows(Feature::Broadcasting);
+    let Some(current) = groups.get(group).filter(|_| is_new) else { return Ok(false) };
+
+    let mut config = (*current).clone();
+    config.attributes.insert(broadcast::MODEL.to_owned(), broadcast::BROADCASTING.to_owned());
+    broker.record(&[Event::Group(config)])?;
+    groups.set_automatic(group, false);
+    groups.forget_switch_time(group);
+    Ok(true)
 }

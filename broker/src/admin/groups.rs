@@ -19,6 +19,7 @@ use protocol::body::{
     DeleteSubscriptionGroupListRequestBody, GroupForbidden, SubscriptionGroupConfig,
     SubscriptionGroupList,
 };
+use protocol::broadcast;
 use protocol::header::group::{
     DeleteSubscriptionGroup, GetSubscriptionGroupConfig, UpdateGroupForbidden,
 };
@@ -95,6 +96,9 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
                 "group {} appears twice in the list; remove the duplicate",
                 config.group_name
             )));
+        }
+        if current.is_some_and(broadcast::is_on) && !broadcast::is_on(&config.attributes) {
+            broker_core::pop::broadcast::end(broker, &config.group_name)?;
         }
         new += usize::from(known.is_none());
         let is_new_of_user = known.is_none() && !internal::is_group(&config.group_name);

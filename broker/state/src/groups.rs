@@ -74,6 +74,10 @@ impl Groups {
         self.broadcasting.lock().values_mut().for_each(|since_ms| *since_ms = 0);
     }
 
+    pub fn forget_switch_time(&self, name: &str) {
+        self.broadcasting.lock().get_mut(name).into_iter().for_each(|since_ms| *since_ms = 0);
+    }
+
     pub fn broadcasts_since_ms(&self, name: &str) -> Option<i64> {
         self.broadcasting.lock().get(name).copied()
     }

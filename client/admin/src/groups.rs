@@ -260,14 +260,17 @@ impl Admin {
         let old = std::mem::take(&mut config.attributes);
         config.attributes = spec.delivery.edits(&old);
         config.attributes.extend(attribute_edits(&spec.attributes));
-        if let Ok(new) = attributes::alter(&attributes::GROUP, Some(&old), &config.attributes) {
-            hazards.extend(Box::pin(self.delivery_hazards(&config.group_name, &old, &new)).await);
+        let mut delivery =
+            attributes::alter(&attributes::GROUP, Some(&old), &config.attributes).ok();
+        if let Some(new) = &mut delivery {
+            hazards.extend(Box::pin(self.delivery_hazards(&config.group_name, &old, new)).await);
+            new.retain(|name, _| GroupDelivery::KEYS.contains(&name.as_str()));
         }
         config.retry_max_times = spec.retries.unwrap_or(config.retry_max_times);
         config.consume_message_orderly = spec.ordered.unwrap_or(config.consume_message_orderly);
         config.consume_enable = spec.enabled.unwrap_or(config.consume_enable);
         let masters = self.cluster.masters().await?;
-        Ok(GroupPlan { config, masters, hazards, notice_time, admin: self.clone() })
+        Ok(GroupPlan { config, masters, hazards, delivery, notice_time, admin: self.clone() })
     }
 
     /// The hazards of changing the attributes of a group from `old` to `new`.
@@ -380,6 +383,9 @@ pub struct GroupPlan {
     pub config: SubscriptionGroupConfig,
     pub masters: Vec<Master>,
     pub hazards: Vec<Hazard>,
+    /// The delivery settings that each master is to have. It is `None` if the edits are invalid.
+    #[serde(skip)]
+    delivery: Option<BTreeMap<String, String>>,
     /// The time until the Kafka members of a group that is paused have stopped fetching.
     #[serde(skip)]
     notice_time: Duration,
@@ -388,11 +394,23 @@ pub struct GroupPlan {
 }
 
 impl GroupPlan {
+    /// The request for one master, which may lack the group or have other delivery settings.
+    fn request(&self, old: Option<&SubscriptionGroupConfig>) -> SubscriptionGroupConfig {
+        let mut config = self.config.clone();
+        if let Some(wanted) = &self.delivery {
+            let mut stored = old.map(|old| old.attributes.clone()).unwrap_or_default();
+            stored.retain(|name, _| GroupDelivery::KEYS.contains(&name.as_str()));
+            config.attributes.retain(|edit, _| !GroupDelivery::KEYS.contains(&&edit[1..]));
+            config.attributes.extend(crate::retention::difference(&stored, wanted));
+        }
+        config
+    }
+
     /// Fails where a master would refuse the change. A dry run calls this instead of [`Self::apply`].
     pub async fn validate(&self) -> Result<(), Error> {
         for Master { address, .. } in &self.masters {
             let old = self.admin.cluster.group_if_any(address, &self.config.group_name).await?;
-            validate::group(&self.config, old.as_ref().map(|it| &it.attributes))
+            validate::group(&self.request(old.as_ref()), old.as_ref().map(|it| &it.attributes))
                 .map_err(validate::refusal)?;
         }
         Ok(())
@@ -402,7 +420,13 @@ impl GroupPlan {
     pub async fn apply(self) -> Outcome {
         let mut outcome = Outcome::default();
         for Master { address, .. } in &self.masters {
-            let result = put_group(&self.admin.cluster, address, &self.config).await;
+            let result =
+                match self.admin.cluster.group_if_any(address, &self.config.group_name).await {
+                    Ok(old) => {
+                        put_group(&self.admin.cluster, address, &self.request(old.as_ref())).await
+                    }
+                    Err(error) => Err(error),
+                };
             let Some(()) = outcome.record(address, result) else { return outcome };
         }
         if !self.notice_time.is_zero() {

@@ -246,6 +246,12 @@ impl Tracer<'_> {
 
     async fn with_copies(&self, mut trace: GroupTrace) -> GroupTrace {
         match Box::pin(self.state_of_copies(&mut trace)).await {
+            Ok(state)
+                if trace.state == State::Broadcast
+                    && !matches!(state, State::Dead | State::Purged) =>
+            {
+                GroupTrace { detail: None, ..trace }
+            }
             Ok(State::Consumed) if !self.knows_retries => {
                 trace.state = trace.because(UNKNOWN_RETRIES, State::Passed);
                 trace

@@ -168,7 +168,8 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         Box::pin(producer.follow_value(&mut message[0])).await?;
         let sent = producer.send(&message).await?;
         if !args.quiet {
-            print_sent(&args, &sent.reply, sent.id(0, &message[0].id), out)?;
+            let own = &message[0].id;
+            print_sent(&args, &sent.reply, (sent.id(0, own), sent.id(0, own) != own), out)?;
         }
         return producer.finish();
     }
@@ -263,7 +264,7 @@ async fn send_lines(
 fn print_sent(
     args: &Args,
     sent: &SendMessageReply,
-    id: &str,
+    (id, is_repeated): (&str, bool),
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
     let SendMessageReply { msg_id, queue_id, queue_offset, .. } = sent;
@@ -271,6 +272,7 @@ fn print_sent(
         let topic = names::typed_topic(&args.topic);
         // A delayed message gets its offset when it is due.
         let place = match args.delay.filter(|delay_ms| *delay_ms > 0) {
+            _ if is_repeated => "stored earlier".to_owned(),
             Some(delay_ms) => format!("due in {}", protocol::duration::text(delay_ms)),
             None => format!("offset {queue_offset}"),
         };

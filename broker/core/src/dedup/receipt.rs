@@ -1,13 +1,14 @@
 //! The receipt of a send, and its stored form. A chunk is a sequence of receipts.
 //!
 //! ```text
-//! hash u64 | length of the rest | body CRC u32 | store time | position | queue id | queue offset |
+//! hash u64 | length of the rest | digest u32 | store time | position | queue id | queue offset |
 //! flags u8 | due time, send number (if recallable) | message id (if the window has a key)
 //! ```
 //!
 //! The fixed numbers are big-endian, and the others are varints.
 
 use protocol::dedup::Rule;
+use protocol::fnv;
 use protocol::name::{TIMER_TOPIC, TRANSACTION_HALF_TOPIC};
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
@@ -20,7 +21,8 @@ const RECALLABLE: u8 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Receipt {
-    pub(crate) body_crc: u32,
+    /// See [`digest`].
+    pub(crate) digest: u32,
     pub(crate) stored_ms: i64,
     pub(crate) position: u64,
     pub(crate) queue_id: i32,
@@ -38,6 +40,19 @@ pub(super) fn is_holder(topic: &str) -> bool {
     topic == TIMER_TOPIC || topic == TRANSACTION_HALF_TOPIC
 }
 
+/// Covers the parts of a message that a repetition must share with it: the body, the tag, the message group and the
+/// lite topic.
+#[inline]
+pub(crate) fn digest(body_crc: u32, properties: &[u8]) -> u32 {
+    let part = |(name, value): (&[u8], &[u8])| match name {
+        b"TAGS" | b"__SHARDINGKEY" | b"__LITE_TOPIC" if !value.is_empty() => {
+            fnv::hash32(name.iter().chain(value).copied())
+        }
+        _ => 0,
+    };
+    properties::pairs(properties).map(part).fold(body_crc, |all, part| all ^ part)
+}
+
 impl Receipt {
     /// The receipt of a stored message.
     #[inline]
@@ -51,7 +66,7 @@ impl Receipt {
         };
         let id = rule.key.as_ref().and_then(|_| text(property::UNIQ_KEY));
         Self {
-            body_crc: record.body_crc,
+            digest: digest(record.body_crc, record.properties),
             stored_ms: record.store_timestamp,
             position: record.physical_offset.cast_unsigned(),
             queue_id: is_held.then(real_queue_id).flatten().unwrap_or(record.queue_id),
@@ -73,7 +88,7 @@ impl Receipt {
         let length_at = out.len();
         out.push(0);
 
-        out.extend_from_slice(&self.body_crc.to_be_bytes());
+        out.extend_from_slice(&self.digest.to_be_bytes());
         put(out, self.stored_ms.cast_unsigned());
         put(out, self.position);
         put(out, self.queue_id.cast_unsigned().into());
@@ -103,7 +118,7 @@ impl Receipt {
 
     pub(super) fn read(mut input: &[u8]) -> Option<Self> {
         let input = &mut input;
-        let body_crc = u32::from_be_bytes(input.split_off(..4)?.try_into().ok()?);
+        let digest = u32::from_be_bytes(input.split_off(..4)?.try_into().ok()?);
         let stored_ms = get(input)?.cast_signed();
         let position = get(input)?;
         let queue_id = get(input)?.try_into().ok()?;
@@ -115,7 +130,7 @@ impl Receipt {
         };
         let id = String::from_utf8_lossy(input).into_owned();
         let is_held = flags & HELD != 0;
-        Some(Self { body_crc, stored_ms, position, queue_id, queue_offset, is_held, recall, id })
+        Some(Self { digest, stored_ms, position, queue_id, queue_offset, is_held, recall, id })
     }
 }
 
@@ -152,7 +167,7 @@ mod tests {
     #[test]
     fn the_stored_form_never_changes() {
         let plain = Receipt {
-            body_crc: 7,
+            digest: 7,
             stored_ms: 300,
             position: 9,
             queue_id: 2,

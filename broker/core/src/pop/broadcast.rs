@@ -25,6 +25,7 @@ use crate::access::permit::sight;
 use crate::answer::{Context, Outcome, body, done};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
+use crate::group_usage;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -36,7 +37,10 @@ pub fn join(context: &Context<'_>) -> Outcome {
         client_age_ms: Some(client_age_ms),
         ..PopMessage::plain(consumer_group, topic)
     };
-    let pop = Pop::validate(context.broker, &request)?;
+    let mut pop = Pop::validate(context.broker, &request)?;
+    if !pop.broadcasts() && group_usage::for_broadcast(context.broker, &request.consumer_group)? {
+        pop = Pop::validate(context.broker, &request)?;
+    }
     if !pop.broadcasts() {
         return Ok(done());
     }
@@ -44,14 +48,44 @@ pub fn join(context: &Context<'_>) -> Outcome {
     let pop = pop.for_member(&request, Some(context))?;
     let is_new = pop.subscription.pop_queues().is_empty();
     let now_ms = clock::now_ms();
-    for queue_id in (0..pop.topic.readable_count()).filter(|id| pop.topic.holds(*id)) {
-        pop.open(Kind::Topic, &pop.topic, queue_id, Access::Blocking, now_ms)?;
-    }
+    open_all(&pop, now_ms)?;
     if is_new {
         let broker = context.broker;
         broker.state.pops.journal.flush(&broker.store, now_ms).map_err(unwritten)?;
     }
     Ok(done())
+}
+
+/// Gives an instance a ledger for each queue, so that its lag is known and the group waits for it. It blocks.
+fn open_all(pop: &Pop, now_ms: i64) -> Result<(), Refusal> {
+    let Broker { state, store, .. } = &*pop.broker;
+    for queue_id in (0..pop.topic.readable_count()).filter(|id| pop.topic.holds(*id)) {
+        pop.open(Kind::Topic, &pop.topic, queue_id, Access::Blocking, now_ms)?;
+    }
+
+    let Some(retries) = state.topics.made(&name::retry_topic(&pop.subscription.group)) else {
+        return Ok(());
+    };
+    if store.find_queue(&retries.name, 0).is_some_and(|queue| store.max_offset(queue) > 0) {
+        pop.open(Kind::Retry, &retries, 0, Access::Blocking, now_ms)?;
+    }
+    Ok(())
+}
+
+/// Opens the queues that a topic has gained since its instances have joined.
+fn open_new_queues(broker: &Arc<Broker>, subscription: &PopSubscription) -> Result<(), Refusal> {
+    let instances = subscription.instances();
+    let request = PopMessage::plain(&*subscription.group, &*subscription.topic);
+    // A group that may not read now gets the queues later.
+    let Some(Ok(mut pop)) = (!instances.is_empty()).then(|| Pop::validate(broker, &request)) else {
+        return Ok(());
+    };
+    let now_ms = clock::now_ms();
+    for instance in instances {
+        pop.subscription = instance;
+        open_all(&pop, now_ms)?;
+    }
+    Ok(())
 }
 
 /// Code 300281.
@@ -159,7 +193,7 @@ pub async fn run(broker: Arc<Broker>) {
 }
 
 /// Removes the expired instances, and moves each broadcasting group to its slowest instance.
-pub fn step(broker: &Broker) {
+pub fn step(broker: &Arc<Broker>) {
     let pops = &broker.state.pops;
     for group in broker.state.groups.broadcasting() {
         let Some(config) = broker.state.groups.get(&group) else { continue };
@@ -180,7 +214,8 @@ pub fn step(broker: &Broker) {
                 has_expired
             });
 
-            if let Err(error) = follow_slowest(broker, &subscription) {
+            let opened = open_new_queues(broker, &subscription);
+            if let Err(error) = opened.and_then(|()| follow_slowest(broker, &subscription)) {
                 warn!(%group, %error, "cannot record the position of a broadcasting group");
             }
         }
@@ -216,6 +251,11 @@ fn keep_connected(broker: &Broker, subscription: &PopSubscription) {
     }
 }
 
+/// Moves a group to its slowest instance at once, because it is about to stop broadcasting.
+pub fn end(broker: &Broker, group: &str) -> Result<(), Refusal> {
+    broker.state.pops.of_group(group).iter().try_for_each(|it| follow_slowest(broker, it))
+}
+
 /// In a queue without instances, the group is at the end.
 fn follow_slowest(broker: &Broker, subscription: &Arc<PopSubscription>) -> Result<(), Refusal> {
     let mut slowest = BTreeMap::<(Kind, i32), (QueueRef, i64)>::new();
@@ -232,6 +272,10 @@ fn follow_slowest(broker: &Broker, subscription: &Arc<PopSubscription>) -> Resul
 
     let pops = &broker.state.pops;
     let now_ms = clock::now_ms();
+    let instances = subscription.instances();
+    slowest.retain(|key, _| {
+        key.0 == Kind::Retry || instances.iter().all(|it| it.pop_queue(*key).is_some())
+    });
     for (key, (queue, offset)) in slowest {
         let is_new = subscription.pop_queue(key).is_none();
         let pop_queue = pops.pop_queue(subscription, key, queue, now_ms, offset, || false)?;

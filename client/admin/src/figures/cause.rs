@@ -1,8 +1,9 @@
 //! Determines why a group lags.
 
 use protocol::body::STUCK_MS;
+use protocol::lanes::MAIN_NAME;
 
-use super::details::{CauseCode, GroupQueue, LagCause};
+use super::details::{CauseCode, GroupMember, GroupQueue, LagCause};
 use super::rows::{GroupRow, GroupState, KafkaGroupType, SubscriptionRow};
 
 /// The queues are uneven if one of them has more than this percentage of the lag.
@@ -48,6 +49,24 @@ pub(super) fn cause(
         queue: queue.cloned(),
         blocks,
         since_reset_ms: subscription.lag.since_reset_ms.filter(|_| code == CauseCode::OffsetsReset),
+    })
+}
+
+/// The cause if messages wait while all members are in other lanes than the main one.
+pub(super) fn of_main_lane(group: &GroupRow, members: &[GroupMember]) -> Option<LagCause> {
+    let is_elsewhere = |it: &GroupMember| it.lane.as_ref().is_some_and(|lane| lane != MAIN_NAME);
+    if group.paused || members.is_empty() || !members.iter().all(is_elsewhere) {
+        return None;
+    }
+    let waiting =
+        group.subscriptions.iter().find(|it| it.lag.lag > it.lag.in_flight.or(Some(0)))?;
+    Some(LagCause {
+        code: CauseCode::NoMembers,
+        text: "The main lane has no consumer. Start one, or delete the other lanes.".to_owned(),
+        topic: Some(waiting.topic.clone()),
+        queue: None,
+        blocks: false,
+        since_reset_ms: None,
     })
 }
 

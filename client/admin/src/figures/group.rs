@@ -17,7 +17,7 @@ use protocol::name;
 use protocol::properties::name::SHARDING_KEY;
 use protocol::request::RequestCode;
 
-use super::cause::cause;
+use super::cause::{cause, of_main_lane};
 use super::details::{GroupDetail, GroupMember, GroupQueue, UnackedMessage};
 use super::merge::{self, Source};
 use super::rows::GroupRow;
@@ -86,7 +86,8 @@ impl Admin {
         row.members = Some(i32::try_from(member_list.len()).unwrap_or(i32::MAX));
         let is_tried =
             |it: &GroupQueue| tried.contains(&MessageQueue::new(&*it.topic, &*it.broker, it.queue));
-        let mut cause = cause(&row, &queue_list, &is_tried);
+        let mut cause =
+            of_main_lane(&row, &member_list).or_else(|| cause(&row, &queue_list, &is_tried));
         if let Some(head) = cause.as_mut().and_then(|it| it.queue.as_mut()?.head.as_mut())
             && let Some((master, _)) =
                 found.iter().find(|(it, part)| it.name == head.broker && part.source.is_limited)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use integration_tests::cluster::wait_until;
+use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::{RETIRE, consume, drain, next};
@@ -99,4 +100,59 @@ fn a_change_of_the_model_asks_before_it_skips_a_backlog() {
     site.ok("pub t 3", "");
     site.ok("group update all --model clustering", "");
     assert_eq!(drain(site.proxy(), "all", "topic=t", 1), ["3"]);
+}
+
+#[test]
+fn an_instance_counts_in_new_queues_and_on_a_broker_that_lacked_its_group() {
+    let mut site = Site::separate("a", 1, 1, &[]);
+    site.ok("topic create t --queues 1", "");
+    site.ok("group create all --model broadcasting", "");
+    site.add_broker();
+    site.ok("topic update t --every-broker --yes", "");
+    wait_until("the route", || site.queues("t").len() == 2);
+    site.replace_proxy(0);
+    let receive = |instance: &str, count| {
+        drain(site.proxy(), "all", &format!("topic=t&instance={instance}"), count)
+    };
+    for instance in ["fast", "slow"] {
+        receive(instance, 0);
+    }
+
+    site.ok("topic update t --queues 2 --yes", "");
+    wait_until("the new queues", || site.queues("t").len() == 4);
+    (0..4).for_each(|queue| site.send("t", queue, queue.to_string()));
+    wait_until("the lag", || lags(&site) == [4, 4]);
+    for instance in ["fast", "slow"] {
+        assert_eq!(receive(instance, 4), ["0", "1", "2", "3"]);
+    }
+
+    site.ok("group update all --model clustering", "");
+    assert!(site.json("group lag all").as_array().unwrap().iter().all(|queue| queue["lag"] == 0));
+}
+
+#[test]
+fn a_redrive_sends_one_copy_of_a_message_on_which_several_instances_have_failed() {
+    let site = Site::ours("a");
+    site.ok("topic create t --queues 1", "");
+    site.ok("group create all --model broadcasting --retries 0", "");
+    let receive = |instance: &str| {
+        let path = format!("/v1/groups/all/receive?topic=t&max=32&waitMs=0&instance={instance}");
+        super::post(site.proxy(), &path, &Value::Null)["messages"].as_array().unwrap().clone()
+    };
+    assert!(receive("a").is_empty() && receive("b").is_empty());
+    site.ok("pub t poison", "");
+
+    for instance in ["a", "b"] {
+        let message = wait_until("the message", || receive(instance).pop());
+        let returned = json!({"receipts": [message["receipt"]], "invisibleMs": 0});
+        super::post(site.proxy(), "/v1/groups/all/change-invisible", &returned);
+    }
+    wait_until("the dead letters", || {
+        assert!(receive("a").is_empty() && receive("b").is_empty());
+        site.json("group list")[0]["deadLetters"] == 2
+    });
+    site.ok("dead redrive -g all --yes", "");
+    site.wait_for("%RETRY%all", 1);
+    assert_eq!(site.texts("%RETRY%all").concat(), ["poison"]);
+    assert_eq!(drain(site.proxy(), "all", "topic=t&instance=a", 1), ["poison"]);
 }

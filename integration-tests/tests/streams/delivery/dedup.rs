@@ -45,6 +45,9 @@ fn a_repeated_send_gets_the_first_receipt_from_another_proxy_and_master() {
         (400..500).contains(&status) && answer.to_string().contains("another body"),
         "{status} {answer}"
     );
+    let refund =
+        try_ask(site.proxy(), "POST", "/v1/topics/t/publish?key=http&tag=refund", &json!("http"));
+    assert_eq!(refund.unwrap().0, status);
     assert_eq!(stored(&site), 2);
 }
 

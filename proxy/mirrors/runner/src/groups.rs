@@ -226,6 +226,7 @@ impl<'c> Task<'c> {
         for name in &self.placed {
             all.entry(name.clone()).or_default();
         }
+        all.retain(|name, _| !self.catalog.broadcasts(name));
         // The target may have groups of its own.
         all.retain(|name, _| self.mode != Mode::Failover || self.catalog.config(name).is_some());
 

@@ -73,10 +73,11 @@ pub(super) async fn publish(
     let now_ms = clock::now_ms();
     query.check()?;
     check_encoding(&call.request)?;
+    let own_id = new_id(now_ms);
     let delay_ms = query.delay_ms()?;
     let due_ms = delay_ms.map(|it| now_ms.saturating_add(it)).or(query.deliver_at_ms);
     let system = SystemProperties {
-        message_id: new_id(now_ms),
+        message_id: own_id.clone(),
         tag: query.tag.clone(),
         keys: query.key.clone(),
         born_timestamp: Some(time::timestamp(now_ms)),
@@ -120,7 +121,7 @@ pub(super) async fn publish(
         checked(entry.status).map(|()| entry.message_id)
     });
     let id = stored.map_err(|failure| error(failure, topic, ""))?;
-    Ok(Json(PublishedMessage { id, due_ms }))
+    Ok(Json(PublishedMessage { due_ms: due_ms.filter(|_| id == own_id), id }))
 }
 
 impl PublishQuery {

@@ -11,7 +11,7 @@ use protocol::reply::Refusal;
 use store::{Batch, QueueRef, Stored};
 
 use crate::broker::Broker;
-use crate::dedup::receipt::Receipt;
+use crate::dedup::receipt::{self, Receipt};
 use crate::dedup::windows::Open;
 use crate::dedup::{self, Attempt, Prepared, Verdict};
 use crate::placement::Check;
@@ -78,6 +78,10 @@ impl Sent<'_> {
     #[inline]
     fn hash(&self, rule: &Rule) -> Option<u64> {
         rule.hash(self.props.all, self.props.unique_key)
+    }
+
+    fn digest(&self) -> u32 {
+        receipt::digest(body_crc(self.body), self.props.all)
     }
 
     pub(super) fn id(&self) -> &str {
@@ -153,7 +157,7 @@ impl Repeats {
                         broker.windows.check_room()?;
                     }
                     Verdict::Repeated(receipt) => {
-                        check_body(rule, message, receipt.body_crc, receipt.id_or(message.id()))?;
+                        check_body(rule, message, receipt.digest, receipt.id_or(message.id()))?;
                         origin = Origin::Earlier(receipt);
                     }
                     Verdict::Unknown => {
@@ -161,7 +165,7 @@ impl Repeats {
                         let Some(at) = messages[..index].iter().position(is_same) else {
                             return Ok(Judged::Unknown);
                         };
-                        check_body(rule, message, body_crc(messages[at].body), messages[at].id())?;
+                        check_body(rule, message, messages[at].digest(), messages[at].id())?;
                         origin = Origin::Sibling(at);
                     }
                 }
@@ -289,10 +293,10 @@ impl Repeating {
 fn check_body(
     rule: &Rule,
     message: &Sent<'_>,
-    first_crc: u32,
+    first_digest: u32,
     first_id: &str,
 ) -> Result<(), Refusal> {
-    if body_crc(message.body) == first_crc {
+    if message.digest() == first_digest {
         return Ok(());
     }
     let key =
@@ -300,6 +304,6 @@ fn check_body(
     let what = key.map_or_else(|| "id".to_owned(), |name| format!("value of {name}"));
     Err(illegal(format!(
         "the message {first_id} in the topic's deduplication window has the same {what}, but \
-         another body; give this message a new {what}"
+         another body, tag or message group; give this message a new {what}"
     )))
 }

@@ -112,6 +112,11 @@ impl Catalog {
         self.source.get(group)
     }
 
+    /// Whether each instance of a group has its own position, which cannot be translated.
+    pub(super) fn broadcasts(&self, group: &str) -> bool {
+        self.config(group).is_some_and(|config| protocol::broadcast::is_on(&config.attributes))
+    }
+
     /// Creates the groups that the target lacks, and repeats changes that were made at the source.
     pub(super) async fn write(&mut self, context: &Context, topics: &Topics) -> worker::Result<()> {
         if !self.must_write || self.source.is_empty() {
@@ -185,15 +190,15 @@ impl Catalog {
 }
 
 /// Returns the groups that the definition names, and the mirrored groups that these brokers of the source list.
-pub(super) async fn all_names(
+pub(super) async fn of_source(
     context: &Context,
     brokers: &BTreeSet<&str>,
-) -> Result<Vec<String>, Failed> {
+) -> Result<Catalog, Failed> {
     let mut catalog = Catalog::default();
     for broker in brokers {
         catalog.source.extend(list(context, &context.source, broker).await?.unwrap_or_default());
     }
-    Ok(catalog.names(context))
+    Ok(catalog)
 }
 
 /// Returns a description if the definition has a pattern of groups, and a source broker does not list its groups.

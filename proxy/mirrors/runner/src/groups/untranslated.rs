@@ -11,7 +11,7 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::timer::ListTimers;
 use protocol::request::RequestCode;
-use protocol::{broadcast, dedup, light};
+use protocol::{dedup, light};
 use remoting::pool::successful;
 
 use super::consumers::Broadcasting;
@@ -66,8 +66,10 @@ pub(super) async fn warnings(round: &Round<'_>) -> Result<Found, Failed> {
     let mut idle = Vec::new();
     let mut hidden = Vec::new();
     warnings.extend(light_queues(context, &brokers, &mut with_offsets).await?);
-    let groups = catalog::all_names(context, &brokers).await?;
-    warnings.extend(Box::pin(of_settings(round, &groups)).await);
+    let catalog = catalog::of_source(context, &brokers).await?;
+    let (broadcasting, groups): (Vec<_>, Vec<_>) =
+        catalog.names(context).into_iter().partition(|group| catalog.broadcasts(group));
+    warnings.extend(Box::pin(of_settings(round, broadcasting)).await);
     let asks: Vec<_> =
         groups.iter().map(|it| consumers::broadcasting(context, &brokers, it)).collect();
     for (group, outcome) in groups.iter().zip(concurrently(asks).await) {
@@ -98,12 +100,7 @@ pub(super) async fn warnings(round: &Round<'_>) -> Result<Found, Failed> {
 }
 
 /// Describes the state that belongs to settings of groups and topics. The settings themselves are copied.
-async fn of_settings(round: &Round<'_>, groups: &[String]) -> Vec<String> {
-    let broadcasts = |group: &&String| {
-        round.catalog.config(group).is_some_and(|it| broadcast::is_on(&it.attributes))
-    };
-    let broadcasting = Vec::from_iter(groups.iter().filter(broadcasts).cloned());
-
+async fn of_settings(round: &Round<'_>, broadcasting: Vec<String>) -> Vec<String> {
     let mut deduplicated = Vec::new();
     let mut recorded = Vec::new();
     for topic in round.topics.values() {
