@@ -38,7 +38,9 @@ pub(super) fn receipts_from(
 fn sent_to<'r>(record: &Record<'r>) -> Option<&'r str> {
     let real_topic = properties::get_str(record.properties, property::REAL_TOPIC);
     if !is_holder(record.topic) {
-        let was_held = real_topic == Some(record.topic) || record.prepared_transaction_offset != 0;
+        let transaction = record.sys_flag & sys_flag::TRANSACTION_MASK;
+        let was_held =
+            real_topic == Some(record.topic) || transaction == sys_flag::TRANSACTION_COMMIT;
         return (!was_held && !sys_flag::is_kafka_batch(record.sys_flag)).then_some(record.topic);
     }
 
