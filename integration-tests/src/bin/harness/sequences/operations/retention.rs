@@ -6,6 +6,7 @@ use integration_tests::{ask, retention};
 use rand::RngExt as _;
 use remoting::clock;
 
+use crate::sequences::client::READABLE;
 use crate::sequences::kinds::Feature;
 use crate::sequences::setup::FILLER;
 use crate::sequences::site::LOG_FILE_BYTES;
@@ -27,7 +28,10 @@ pub(crate) fn flood(world: &mut World) -> Result<()> {
     let mut filled = Vec::new();
     for group in world.site().groups.clone() {
         let mut wire = world.site().connect(&group)?;
-        retention::set(&mut wire, FILLER, 1, limits)?;
+        // A retirement adds queues, and the next one is refused if they were removed again.
+        let queues = world.site().client.queues(FILLER, READABLE)?;
+        let count = queues.iter().filter(|queue| queue.broker == group).count().max(1);
+        retention::set(&mut wire, FILLER, count.try_into()?, limits)?;
         let end = fill(&mut wire)?;
         filled.push((group, wire, end));
     }
