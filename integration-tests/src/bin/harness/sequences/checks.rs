@@ -13,7 +13,7 @@ use crate::sequences::kinds::{Reader, Sending};
 use crate::sequences::model::{self, Path, Place, Topic};
 use crate::sequences::site::Site;
 use crate::sequences::world::{STEP, World};
-use crate::sequences::{client, kafka};
+use crate::sequences::{client, deliveries, kafka, repeats};
 use crate::soak::ledger::Violation;
 
 /// Runs the consumers until everything has arrived that is due at a time, and then checks all stored data.
@@ -32,6 +32,11 @@ pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
         })?;
         settle(world, |world| records(&mut world.sites[world.active], &mut world.topics[index]))?;
         settle(world, |world| places(&mut world.sites[world.active], &mut world.topics[index]))?;
+        settle(world, |world| {
+            let client = &mut world.sites[world.active].client;
+            repeats::send(client, &world.topics[index], usize::MAX)?;
+            deliveries::check(client, &mut world.topics[index])
+        })?;
     }
     settle(world, standby)?;
     settle(world, |world| super::registry::check(world))?;
@@ -62,7 +67,8 @@ fn settle(world: &mut World, mut check: impl FnMut(&mut World) -> Result<()>) ->
 fn arrivals(topic: &Topic, time_ms: i64) -> Result<()> {
     for path in topic.paths.iter().filter(|path| path.is_group() || path.reader == Reader::Rule) {
         let missing = path.overdue(time_ms);
-        let name = path.name;
+        let instance = topic.kind.broadcasts().then(|| format!(" ({})", path.client));
+        let name = format!("{}{}", path.name, instance.unwrap_or_default());
         let topic = topic.kind.name;
         ensure!(missing.is_empty(), "{name} has not received the messages {missing:?} of {topic}");
     }

@@ -21,6 +21,8 @@ pub(crate) const READABLE: i32 = 4;
 pub(crate) const WRITABLE: i32 = 2;
 /// Brokers know this group, and plans do not count it as a consumer.
 pub(crate) const READER_GROUP: &str = "TOOLS_CONSUMER";
+/// FerroMQ's own request codes do not fit into a binary header.
+const OWN_CODES_MIN: i32 = 300_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Queue {
@@ -46,6 +48,8 @@ pub(crate) struct Message {
     pub(crate) queue_id: i32,
     pub(crate) offset: i64,
     pub(crate) log_offset: i64,
+    pub(crate) stored_ms: i64,
+    pub(crate) properties: Vec<u8>,
     pub(crate) id: Option<String>,
     pub(crate) handle: Option<String>,
 }
@@ -75,7 +79,8 @@ impl Client {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(Wire::connect(to)?),
         };
-        wire.encoding = Encoding::Binary;
+        wire.encoding =
+            if request.code < OWN_CODES_MIN { Encoding::Binary } else { Encoding::Json };
         wire.call(request).inspect_err(|_| drop(self.wires.remove(&to)))
     }
 
@@ -184,6 +189,8 @@ pub(crate) fn messages(mut records: &[u8]) -> Result<Vec<Message>> {
             queue_id: record.queue_id,
             offset: record.queue_offset,
             log_offset: record.physical_offset,
+            stored_ms: record.store_timestamp,
+            properties: record.properties.to_vec(),
             id: property("UNIQ_KEY"),
             handle: property("POP_CK"),
         });

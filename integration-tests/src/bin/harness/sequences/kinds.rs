@@ -1,6 +1,11 @@
 //! The table of the kinds of state. A seed selects some rows, and each site gets their topics, groups and definitions.
 
+use protocol::lanes::Lane;
+
 use crate::kafka::readers::Protocol;
+
+pub(crate) const CANARY: &str = "canary";
+pub(crate) const CANARY_PERCENT: u8 = 50;
 
 /// A topic that receives traffic, with the readers of its messages.
 #[derive(Debug)]
@@ -31,7 +36,38 @@ impl Kind {
 
     /// The number of order keys that the messages of [`Sending::Ordered`] take in turn.
     pub(crate) fn message_groups(&self) -> u64 {
-        if self.name == "message-groups" { 3 } else { 1 }
+        match self.name {
+            "message-groups" => 3,
+            "ordered-lanes" => 8,
+            _ => 1,
+        }
+    }
+
+    /// The client ids of a group that pops. Each is a reader of all messages.
+    pub(crate) fn clients(&self) -> &'static [&'static str] {
+        if self.broadcasts() { &["first", "second"] } else { &["only"] }
+    }
+
+    pub(crate) fn broadcasts(&self) -> bool {
+        self.name == "broadcast"
+    }
+
+    /// The lane of the group, whose one client has the name of the lane.
+    pub(crate) fn lane(&self) -> Option<Lane> {
+        self.name.ends_with("lanes").then(|| Lane {
+            name: CANARY.to_owned(),
+            share: Some(CANARY_PERCENT),
+            clients: vec![CANARY.to_owned()],
+            ..Lane::default()
+        })
+    }
+
+    pub(crate) fn has_window(&self) -> bool {
+        self.flags.contains("--dedup-window")
+    }
+
+    pub(crate) fn records_deliveries(&self) -> bool {
+        self.flags.contains("--record-deliveries")
     }
 
     pub(crate) fn is_static(&self) -> bool {
@@ -141,6 +177,11 @@ pub(crate) static KINDS: &[Kind] = &[
     kind("kafka-mixed", "--queues 2", Sending::Mixed, &[("tallying", PULL), ("baking", Reader::Pop), ("weighing", FAILING_PULL), ("echoing", COPY)]),
     kind("kafka-monthly", "--queues 2 --attribute retention.ms=2592000000", Sending::Mixed, &[("kafka-monthly", Reader::Stored)]),
     kind("message-groups", "--queues 2 --kind fifo", Sending::Ordered, &[("labelling", Reader::Pop)]),
+    kind("broadcast", "--queues 2", PLAIN, &[("caching", Reader::Pop)]),
+    kind("lanes", "--queues 2", PLAIN, &[("pricing", Reader::Pop)]),
+    kind("ordered-lanes", "--queues 2 --kind fifo", Sending::Ordered, &[("routing", Reader::Pop)]),
+    kind("deduplicated", "--queues 2 --dedup-window 1d", PLAIN, &[("charging", PULL)]),
+    kind("recorded", "--queues 2 --record-deliveries true --attribute retention.ms=604800000", PLAIN, &[("tracking", Reader::Pop)]),
 ];
 
 /// The kinds of state that belong to the deployment instead of a topic.

@@ -5,12 +5,14 @@
 
 mod checks;
 mod client;
+mod deliveries;
 mod kafka;
 mod kafka_members;
 mod kinds;
 mod model;
 mod operations;
 mod registry;
+mod repeats;
 mod sequence;
 mod setup;
 mod site;

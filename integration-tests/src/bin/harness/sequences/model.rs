@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
+use remoting::clock;
 
 use crate::kafka::Producer;
+use crate::sequences::deliveries::Delivery;
 use crate::sequences::kinds::{Kind, Reader, Sending};
 use crate::soak::ledger::{Ledger, Promise, Stamp, Violation};
 
@@ -25,6 +27,8 @@ pub(crate) struct Topic {
     pub(crate) open_transactions: Vec<Transaction>,
     pub(crate) paths: Vec<Path>,
     pub(crate) kafka: KafkaState,
+    /// The offset in the receipt of each send that the topic's deduplication window must know.
+    pub(crate) receipts: BTreeMap<u64, i64>,
     /// The place of each message of a topic with its own retention.
     places: BTreeMap<u64, Place>,
 }
@@ -74,6 +78,14 @@ pub(crate) struct Transaction {
 pub(crate) struct Path {
     pub(crate) name: &'static str,
     pub(crate) reader: Reader,
+    /// The client id of a group that pops. Each instance of a broadcasting group has its own path.
+    pub(crate) client: &'static str,
+    /// The time of an instance's first connection to the active site.
+    pub(crate) connected_ms: i64,
+    /// The broker groups that must have the position of an instance.
+    pub(crate) joined: BTreeSet<String>,
+    /// The deliveries that must be recorded.
+    pub(crate) received: Vec<Delivery>,
     /// A reader that is checked by its contents has no arrivals here; each check uses a copy.
     pub(crate) ledger: Ledger,
     /// Retries and open transactions, with the time at which they should arrive.
@@ -93,7 +105,9 @@ pub(crate) struct Path {
 
 impl Topic {
     pub(crate) fn new(kind: &'static Kind) -> Self {
-        let paths = kind.readers.iter().map(|(name, reader)| Path::new(kind, name, *reader));
+        let paths = kind.readers.iter().flat_map(|&(name, reader)| {
+            kind.clients().iter().map(move |client| Path::new(kind, name, reader, client))
+        });
         let stamps = Vec::new();
         let open_transactions = Vec::new();
         let paths = paths.collect();
@@ -106,6 +120,7 @@ impl Topic {
             open_transactions,
             paths,
             kafka: KafkaState::new(kind),
+            receipts: BTreeMap::new(),
             places: BTreeMap::new(),
         }
     }
@@ -113,8 +128,33 @@ impl Topic {
     /// The topic has other queues now, because it was created again or the clients use the other site.
     pub(crate) fn restart(&mut self) {
         self.places.clear();
+        self.receipts.clear();
+        for path in &mut self.paths {
+            path.joined.clear();
+            path.received.clear();
+        }
         self.kafka =
             KafkaState { failure: self.kafka.failure.take(), ..KafkaState::new(self.kind) };
+    }
+
+    /// The clients use the other site, where each instance of a broadcasting group is new.
+    pub(crate) fn switch(&mut self, now_ms: i64) {
+        let count = self.count();
+        for path in self.paths.iter_mut().filter(|_| self.kind.broadcasts()) {
+            path.connected_ms = now_ms;
+            path.ledger.excuse(|_, _| true);
+            // An instance that returns to a site finds its old position there.
+            if self.before_mirror > 0 {
+                path.repeatable.extend(1..=count);
+            }
+        }
+        self.before_mirror = count;
+        self.restart();
+    }
+
+    /// A broker has crashed, or was copied while it ran. The newest records of deliveries were not in its log.
+    pub(crate) fn allow_unrecorded(&mut self) {
+        self.paths.iter_mut().for_each(|path| path.received.retain(|it| it.is_checked));
     }
 
     /// Notes the place of a message, which must be the known one. Only a static topic keeps it on another broker group.
@@ -222,7 +262,7 @@ impl Topic {
 }
 
 impl Path {
-    fn new(kind: &Kind, name: &'static str, reader: Reader) -> Self {
+    fn new(kind: &Kind, name: &'static str, reader: Reader, client: &'static str) -> Self {
         let ordered = kind.sending == Sending::Ordered;
         let promise = Promise { ordered, exactly_once: true, deadline_ms: i64::MAX };
         let (waiting, failed, dead, repeatable, rewound, deliveries) = Default::default();
@@ -232,6 +272,10 @@ impl Path {
         Self {
             name,
             reader,
+            client,
+            connected_ms: clock::now_ms(),
+            joined: BTreeSet::new(),
+            received: Vec::new(),
             ledger,
             waiting,
             failed,
@@ -343,6 +387,20 @@ mod tests {
         let mut topic = topic("pulled");
         topic.fail_over(&[3]);
         assert_eq!(topic.paths[0].overdue(0), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_switch_excuses_the_unread_messages_only_of_a_broadcasting_group() {
+        let cases: [(&str, &[u64]); 3] =
+            [("broadcast", &[]), ("lanes", &[1, 2, 3, 4]), ("deduplicated", &[1, 2, 3, 4])];
+        for (name, owed) in cases {
+            let mut topic = topic(name);
+            topic.switch(0);
+            for path in &topic.paths {
+                assert_eq!(path.overdue(0), owed, "{name}");
+                assert!(path.repeatable.is_empty(), "{name}");
+            }
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::kafka::client::Client;
-use crate::sequences::kinds::{Kind, Reader, Sending};
+use crate::sequences::kinds::{CANARY, CANARY_PERCENT, Kind, Reader, Sending};
 use crate::sequences::world::{MIRRORS, World};
 
 /// Receives the messages that fill log files.
@@ -23,7 +23,15 @@ pub(crate) fn define(world: &mut World, site: usize) -> Result<()> {
                 }
                 Reader::Pull { .. } | Reader::Pop => {
                     let is_ordered = kind.sending == Sending::Ordered;
-                    world.must(site, &format!("group create {name} --ordered {is_ordered}"))?;
+                    let mut line = format!("group create {name} --ordered {is_ordered}");
+                    if kind.broadcasts() {
+                        line += " --model broadcasting --instance-expiry 1d";
+                    }
+                    world.must(site, &line)?;
+                    if kind.lane().is_some() {
+                        let flags = format!("--share {CANARY_PERCENT} --for-client {CANARY}");
+                        world.must(site, &format!("group lane set {name} {CANARY} {flags}"))?;
+                    }
                 }
                 Reader::Flow { .. } => {
                     drop(world.must(site, &format!("topic create {name} --queues 1"))?)

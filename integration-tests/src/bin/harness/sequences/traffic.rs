@@ -3,10 +3,13 @@
 use anyhow::{Context, Result};
 use integration_tests::ask;
 use integration_tests::wire::success;
+use protocol::body::DeliveryOutcome;
+use protocol::frame::Command;
 use protocol::header::offset::QueryConsumerOffsetReply;
-use protocol::header::pop::{AckMessage, PopMessage, PopMessageReply};
+use protocol::header::pop::{AckMessage, JoinBroadcast, PopMessage, PopMessageReply};
 use protocol::header::send::{ConsumerSendMsgBack, Send, SendMessageReply};
 use protocol::header::transaction::EndTransaction;
+use protocol::lanes::Lanes;
 use protocol::properties;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -14,12 +17,13 @@ use remoting::clock;
 use serde_json::json;
 
 use crate::sequences::client::{self, Client, Message, Queue, READABLE, WRITABLE};
-use crate::sequences::kafka;
-use crate::sequences::kinds::{Kind, Reader, Sending};
+use crate::sequences::deliveries::Delivery;
+use crate::sequences::kinds::{CANARY, Kind, Reader, Sending};
 use crate::sequences::model::{self, KEYS, Path, Place, Topic, Transaction};
 use crate::sequences::site::Site;
 use crate::sequences::target::FAILING;
-use crate::soak::ledger::Stamp;
+use crate::sequences::{kafka, repeats};
+use crate::soak::ledger::{Stamp, Violation};
 
 const PRODUCER_GROUP: &str = "producers";
 /// The longer waits outlast most operations.
@@ -58,7 +62,9 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
     let now_ms = clock::now_ms();
     let rolled_back = is_transaction && number.is_multiple_of(5);
     let stamp = Stamp { number, due_ms: now_ms + delay_ms, rolled_back };
-    let id = format!("{:032X}", rand::random::<u128>());
+    let has_window = topic.kind.has_window();
+    let id =
+        if has_window { repeats::id(number) } else { format!("{:032X}", rand::random::<u128>()) };
     let key = (number % KEYS).to_string();
     let message_group = (number % topic.kind.message_groups()).to_string();
     let due = stamp.due_ms.to_string();
@@ -70,20 +76,17 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
         Sending::Delayed => &[("TIMER_DELIVER_MS", due.as_str())],
         Sending::Transactional => &[("TRAN_MSG", "true"), ("PGROUP", PRODUCER_GROUP)],
     };
-    let properties = properties::encode(own.iter().copied().chain([("UNIQ_KEY", id.as_str())]));
-    let header = Send {
-        properties: Some(str::from_utf8(&properties)?),
-        born_timestamp: now_ms,
-        sys_flag: if is_transaction { PREPARED } else { 0 },
-        ..Send::plain(PRODUCER_GROUP, name, queue.id)
-    };
-    let body = json!({"number": number, "key": "one", "isEven": number.is_multiple_of(2)});
-    let request = ask::send(RequestCode::SendMessageV2, &header, body.to_string().into_bytes());
+    let properties = [own, &[("UNIQ_KEY", id.as_str())]].concat();
+    let sys_flag = if is_transaction { PREPARED } else { 0 };
+    let request = message(name, queue, number, &properties, sys_flag)?;
     topic.send(stamp);
     let reply = success(request.code, client.call(queue.address, request)?);
     let reply: SendMessageReply =
         reply.with_context(|| format!("message {number}"))?.fields.read()?;
     topic.acknowledge(stamp);
+    if has_window {
+        topic.receipts.insert(number, reply.queue_offset);
+    }
     if topic.kind.has_retention() {
         let broker = queue.broker.clone();
         topic.locate(number, Place { broker, queue_id: queue.id, offset: reply.queue_offset })?;
@@ -105,6 +108,25 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
         topic.paths.iter_mut().for_each(|path| path.waiting.extend([(number, end_ms)]));
     }
     Ok(())
+}
+
+/// The request that sends the message with this number.
+pub(crate) fn message(
+    topic: &str,
+    queue: &Queue,
+    number: u64,
+    properties: &[(&str, &str)],
+    sys_flag: i32,
+) -> Result<Command<'static>> {
+    let properties = properties::encode(properties.iter().copied());
+    let header = Send {
+        properties: Some(str::from_utf8(&properties)?),
+        born_timestamp: clock::now_ms(),
+        sys_flag,
+        ..Send::plain(PRODUCER_GROUP, topic, queue.id)
+    };
+    let body = json!({"number": number, "key": "one", "isEven": number.is_multiple_of(2)});
+    Ok(ask::send(RequestCode::SendMessageV2, &header, body.to_string().into_bytes()))
 }
 
 /// Ends the transactions that should be ended by a time.
@@ -179,7 +201,10 @@ impl Consumer<'_> {
             if fails && self.is_first_failure(number) && self.send_back(queue, message, RETRY.0) {
                 self.wait_for_retry(number, retry_ms);
             } else {
-                self.accept(queue, message, fails)?;
+                self.accept(message)?;
+                if fails {
+                    self.make_dead_letter(queue, message);
+                }
             }
         }
         if next != committed || committed == 0 {
@@ -192,33 +217,81 @@ impl Consumer<'_> {
         Ok(())
     }
 
-    /// Pops from all queues on the broker of `queue`.
+    /// Pops from all queues on the broker of `queue`, until it has no message.
     fn pop(&mut self, queue: &Queue) -> Result<()> {
-        let is_ordered = self.kind.sending == Sending::Ordered;
+        self.join(queue)?;
         loop {
-            let header = PopMessage {
-                // An ordered retry also repeats the later messages of its batch.
-                max_msg_nums: 1,
-                invisible_time: if is_ordered { ORDERED_INVISIBLE_MS } else { INVISIBLE_MS },
-                born_time: clock::now_ms(),
-                order: Some(is_ordered),
-                ..PopMessage::plain(self.path.name, self.kind.name)
-            };
-            let reply = self.client.call(queue.address, ask::request(&header))?;
-            let empty =
-                [ReplyCode::PullNotFound, ReplyCode::PollingTimeout].map(ReplyCode::to_wire);
-            if empty.contains(&reply.code) {
+            // The canary asks first, so its lane never falls back to the main one.
+            let has_canary_found = self.kind.lane().is_some() && self.pop_one(queue, CANARY)?;
+            if !self.pop_one(queue, self.path.client)? && !has_canary_found {
                 return Ok(());
             }
-            let reply = success(RequestCode::PopMessage.to_wire(), reply)?;
-            let Some(message) = client::messages(&reply.body)?.pop() else { return Ok(()) };
-            if self.is_first_failure(message.body.number) {
-                self.wait_for_retry(message.body.number, header.born_time + header.invisible_time);
-            } else {
-                self.accept(queue, &message, true)?;
-                self.acknowledge(queue, &reply.fields.read::<PopMessageReply>()?, message)?;
-            }
         }
+    }
+
+    /// Announces an instance to a broker group once. Its pops do not name its age, as after a
+    /// reconnection, so it misses messages if the broker group loses its position.
+    fn join(&mut self, queue: &Queue) -> Result<()> {
+        if self.kind.broadcasts() && !self.path.joined.contains(&queue.broker) {
+            let header = JoinBroadcast {
+                consumer_group: self.path.name.to_owned(),
+                topic: self.kind.name.to_owned(),
+                client_id: self.path.client.to_owned(),
+                client_age_ms: clock::now_ms() - self.path.connected_ms,
+            };
+            self.client.ask(queue.address, &header)?;
+            self.path.joined.insert(queue.broker.clone());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the client has got a message.
+    fn pop_one(&mut self, queue: &Queue, client: &'static str) -> Result<bool> {
+        let is_ordered = self.kind.sending == Sending::Ordered;
+        let header = PopMessage {
+            // An ordered retry also repeats the later messages of its batch.
+            max_msg_nums: 1,
+            invisible_time: if is_ordered { ORDERED_INVISIBLE_MS } else { INVISIBLE_MS },
+            born_time: clock::now_ms(),
+            order: Some(is_ordered),
+            client_id: Some(client.to_owned()),
+            ..PopMessage::plain(self.path.name, self.kind.name)
+        };
+        let reply = self.client.call(queue.address, ask::request(&header))?;
+        let during_ms = header.born_time..=clock::now_ms();
+        let empty = [ReplyCode::PullNotFound, ReplyCode::PollingTimeout].map(ReplyCode::to_wire);
+        if empty.contains(&reply.code) {
+            return Ok(false);
+        }
+        let reply = success(RequestCode::PopMessage.to_wire(), reply)?;
+        let Some(message) = client::messages(&reply.body)?.pop() else { return Ok(false) };
+        self.check_lane(&message, client)?;
+
+        let number = message.body.number;
+        let mut outcome = Ok(None);
+        if self.is_first_failure(number) {
+            self.wait_for_retry(number, header.born_time + header.invisible_time);
+        } else {
+            self.accept(&message)?;
+            let is_dead = self.make_dead_letter(queue, &message);
+            let end = if is_dead { DeliveryOutcome::Dead } else { DeliveryOutcome::Acknowledged };
+            let pop = reply.fields.read::<PopMessageReply>()?;
+            outcome = self.acknowledge(queue, &pop, message).map(|()| Some(end));
+        }
+        if self.kind.records_deliveries() {
+            let outcome = outcome.as_ref().ok().copied().flatten();
+            self.path.received.push(Delivery { number, during_ms, outcome, is_checked: false });
+        }
+        outcome.map(|_| true)
+    }
+
+    fn check_lane(&self, message: &Message, client: &'static str) -> Result<()> {
+        let Some(lane) = self.kind.lane() else { return Ok(()) };
+        let lanes = Lanes::new(vec![lane]).map_err(anyhow::Error::msg)?;
+        if lanes.of_message(&message.properties, message.offset) != lanes.of_consumer(client, "") {
+            return Err(Violation::OtherLane { number: message.body.number, client }.into());
+        }
+        Ok(())
     }
 
     fn acknowledge(
@@ -265,16 +338,19 @@ impl Consumer<'_> {
         self.path.waiting.insert(number, retry_ms - TOLERANCE_MS);
     }
 
-    fn accept(&mut self, queue: &Queue, message: &Message, fails: bool) -> Result<()> {
-        let number = message.body.number;
-        let stamp = model::stamp(self.stamps, number);
+    fn accept(&mut self, message: &Message) -> Result<()> {
+        let stamp = model::stamp(self.stamps, message.body.number);
         stamp
             .and_then(|stamp| self.path.arrive(stamp, clock::now_ms()))
-            .with_context(|| format!("queue {}, offset {}", message.queue_id, message.offset))?;
-        if fails && number.is_multiple_of(DEAD) && self.send_back(queue, message, -1) {
-            self.path.dead.insert(number);
-        }
-        Ok(())
+            .with_context(|| format!("queue {}, offset {}", message.queue_id, message.offset))
+    }
+
+    /// Returns whether the message is one of those that become dead letters, and the broker has taken it.
+    fn make_dead_letter(&mut self, queue: &Queue, message: &Message) -> bool {
+        let number = message.body.number;
+        let is_dead = number.is_multiple_of(DEAD) && self.send_back(queue, message, -1);
+        self.path.dead.extend(is_dead.then_some(number));
+        is_dead
     }
 
     /// Returns whether the broker has taken the message. The level -1 makes a dead letter.

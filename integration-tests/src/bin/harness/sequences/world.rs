@@ -17,7 +17,7 @@ use crate::sequences::model::{self, Topic};
 use crate::sequences::site::Site;
 use crate::sequences::target::{Delivery, Target};
 use crate::sequences::traffic::{self, Consumer};
-use crate::sequences::{kafka, kafka_members};
+use crate::sequences::{kafka, kafka_members, repeats};
 use crate::soak::ledger::Violation;
 
 pub(crate) const STEP: Duration = Duration::from_millis(250);
@@ -111,6 +111,7 @@ impl World {
             } else if is_kafka && topic.paths[0].is_group() {
                 errors.extend(kafka::consume(proxies, topic));
             }
+            errors.extend(repeats::send(&mut self.sites[self.active].client, topic, 1).err());
             let Topic { kind, stamps, paths, .. } = topic;
             for path in paths.iter_mut().skip(usize::from(is_kafka)).filter(|path| path.is_group())
             {

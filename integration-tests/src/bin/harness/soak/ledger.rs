@@ -45,6 +45,10 @@ pub(crate) enum Violation {
     Late { number: u64, ms: i64 },
     #[error("message {number} has moved from {places}")]
     Moved { number: u64, places: String },
+    #[error("message {0} has not got its first receipt")]
+    NewReceipt(u64),
+    #[error("message {number} went to the client {client}, which is in another lane")]
+    OtherLane { number: u64, client: &'static str },
     #[error("a Kafka client has failed: {0}")]
     Kafka(String),
 }

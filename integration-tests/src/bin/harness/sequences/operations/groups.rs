@@ -60,6 +60,7 @@ pub(super) fn kill_master(world: &mut World) -> Result<()> {
     world.site().kill_master()?;
     // Commits and acknowledgements are answered before the replica has them.
     world.topics.iter_mut().for_each(Topic::allow_repeats);
+    world.topics.iter_mut().for_each(Topic::allow_unrecorded);
     world.produce(2);
     world.site().start()
 }
@@ -75,6 +76,7 @@ pub(super) fn outage(world: &mut World) -> Result<()> {
         before.push((topic.kind.name, world.sites[world.active].client.numbers(topic.kind.name)?));
     }
     world.site().kill(&group);
+    world.topics.iter_mut().for_each(Topic::allow_unrecorded);
     world.site().kill_proxy();
     world.site().start_proxy()?;
     for (topic, expected) in before {

@@ -104,6 +104,7 @@ fn restore(world: &mut World, source: &str, mut model: Vec<Topic>) -> Result<()>
     for path in model.iter_mut().flat_map(|topic| &mut topic.paths) {
         path.repeatable.extend(path.waiting.keys());
     }
+    model.iter_mut().for_each(Topic::allow_unrecorded);
     world.topics = model;
     world.site().start()?;
     // Later operations wait for messages to expire.
@@ -176,6 +177,7 @@ pub(super) fn restore_store(world: &mut World) -> Result<()> {
     let configuration = world.site().configuration(&group)?;
     world.must(world.active, &format!("server store restore --config {configuration}"))?;
     for topic in &mut world.topics {
+        topic.allow_unrecorded();
         // The last pops and acknowledgements may have been outside the log.
         if topic.paths.iter().any(|path| path.reader == Reader::Pop) {
             topic.allow_repeats();

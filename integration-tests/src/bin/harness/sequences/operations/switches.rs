@@ -1,11 +1,12 @@
 //! Switches between the sites. After each, a mirror runs in the other direction, as in the runbook for the way back.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rand::RngExt as _;
+use remoting::clock;
 
 use super::plan::Plan;
 use crate::sequences::client::WRITABLE;
-use crate::sequences::kinds::Reader;
+use crate::sequences::kinds::{Kind, Reader};
 use crate::sequences::setup;
 use crate::sequences::world::{Clients, MIRRORS, World};
 
@@ -17,6 +18,9 @@ pub(super) fn promote(world: &mut World) -> Result<()> {
         format!("mirror promote {} --timeout {}s --yes", MIRRORS[to], world.patience.as_secs());
     let report = Plan(world.run_at(to, Clients::Stopped, &line)?);
     for topic in &mut world.topics {
+        if let Some((name, text)) = warning(topic.kind) {
+            ensure!(report.says(name, text), "the report does not say `{text}` of {name}");
+        }
         // An earlier switch can leave messages at the target that a group has never passed at the source.
         if topic.before_mirror > 0 && topic.paths.iter().any(|it| report.says(it.name, "repeat")) {
             topic.allow_repeats();
@@ -40,7 +44,7 @@ pub(super) fn promote(world: &mut World) -> Result<()> {
             topic.allow_reordering();
         }
     }
-    switch(world);
+    switch(world)?;
     setup::start_mirror(world)?;
     world.produce(2);
     Ok(())
@@ -60,15 +64,30 @@ pub(super) fn fail_over(world: &mut World) -> Result<()> {
     for topic in &mut world.topics {
         topic.fail_over(&world.sites[to].client.numbers(topic.kind.name)?);
     }
-    switch(world);
+    switch(world)?;
     world.produce(2);
     world.consume()?;
     world.sites[from].start()?;
     setup::start_mirror(world)
 }
 
-fn switch(world: &mut World) {
+/// The name and the text with which a report must name the state that a switch does not carry.
+fn warning(kind: &Kind) -> Option<(&'static str, &'static str)> {
+    if kind.broadcasts() {
+        Some((kind.readers[0].0, "stay at the source"))
+    } else if kind.has_window() {
+        Some((kind.name, "begin empty"))
+    } else {
+        kind.records_deliveries().then_some((kind.name, "stay at the source"))
+    }
+}
+
+fn switch(world: &mut World) -> Result<()> {
     world.active = 1 - world.active;
-    world.topics.iter_mut().for_each(|topic| topic.before_mirror = topic.count());
-    world.topics.iter_mut().for_each(|topic| topic.restart());
+    world.topics.iter_mut().for_each(|topic| topic.switch(clock::now_ms()));
+    // An instance gets only the messages that follow its connection.
+    if world.topics.iter().any(|topic| topic.kind.broadcasts()) {
+        world.consume()?;
+    }
+    Ok(())
 }

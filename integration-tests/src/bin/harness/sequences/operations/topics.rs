@@ -121,8 +121,7 @@ pub(super) fn recreate(world: &mut World) -> Result<()> {
 pub(super) fn reset_group(world: &mut World) -> Result<()> {
     let (index, name) = choose(world, has_group)?;
     let paths = &world.topics[index].paths;
-    let at = paths.iter().position(Path::is_group).context("the topic has no group")?;
-    let group = paths[at].name;
+    let group = paths.iter().find(|it| it.is_group()).context("the topic has no group")?.name;
     let is_to_start = world.random.random_ratio(2, 3);
     let to = if is_to_start { "start" } else { "end" };
     let readable = world.site().client.numbers(name)?;
@@ -134,7 +133,7 @@ pub(super) fn reset_group(world: &mut World) -> Result<()> {
         topic.allow_removal(clock::now_ms(), |path| plan.says(path.name, "skips"));
         return Ok(());
     }
-    expect_again(topic, at, readable)
+    expect_again(topic, group, &readable)
 }
 
 pub(super) fn rewind_share_group(world: &mut World) -> Result<()> {
@@ -144,19 +143,20 @@ pub(super) fn rewind_share_group(world: &mut World) -> Result<()> {
     world.until("AlterShareGroupOffsets", |world| {
         kafka_members::rewind(&mut world.site().proxies, group, name)
     })?;
-    expect_again(&mut world.topics[index], 0, readable)
+    expect_again(&mut world.topics[index], group, &readable)
 }
 
-/// The reader with the index `at` was reset to the start, and must receive the `readable` messages.
-fn expect_again(topic: &mut Topic, at: usize, readable: Vec<u64>) -> Result<()> {
+/// The group was reset to the start, and each of its readers must receive the `readable` messages.
+fn expect_again(topic: &mut Topic, group: &str, readable: &[u64]) -> Result<()> {
     topic.allow_reordering();
-    let path = &mut topic.paths[at];
-    // Retries are delivered in addition, and a switch can store a delayed message twice.
-    path.repeatable.extend(path.waiting.keys());
-    path.repeatable.extend(readable.windows(2).filter(|it| it[0] == it[1]).map(|it| it[0]));
-    for number in readable {
-        path.ledger.owe(model::stamp(&topic.stamps, number)?);
-        path.rewound.insert(number);
+    for path in topic.paths.iter_mut().filter(|path| path.name == group) {
+        // Retries are delivered in addition, and a switch can store a delayed message twice.
+        path.repeatable.extend(path.waiting.keys());
+        path.repeatable.extend(readable.windows(2).filter(|it| it[0] == it[1]).map(|it| it[0]));
+        for &number in readable {
+            path.ledger.owe(model::stamp(&topic.stamps, number)?);
+            path.rewound.insert(number);
+        }
     }
     Ok(())
 }
