@@ -5,6 +5,7 @@
 #![expect(clippy::print_stdout, reason = "this is the output of the commands")]
 
 mod background;
+mod delivery_figures;
 mod event_figures;
 mod failover;
 mod faults;
@@ -30,22 +31,23 @@ use anyhow::{Result, anyhow, bail};
 const USAGE: &str = "\
 usage: harness COMMAND [ARGUMENT…]; docs/internals/testing.md lists the arguments
 
-  faults         runs three replicas under network and disk faults
-  power          cuts the power of brokers and controllers under load
-  soak           runs all features for hours under random faults
-  sequences      runs random sequences of operations, and compares the results with a model
-  matrix         runs the official gRPC clients, and prints a table of results
-  relay          records the traffic between RocketMQ's programs as golden files
-  failover       measures how long producers wait for a new master
-  background     measures sends beside SQL scans, a backup and a flow
-  operations     measures lists, metrics, quotas and the HTTP API
-  scale          measures a cluster with very many topics, groups or connections
-  tiering        measures tiered storage
-  retention      measures topics with their own retention
-  event-figures  measures the delivery of events
-  flow-figures   measures flows and mirrors
-  order-figures  measures slow consumers of an ordered group
-  read-figures   measures the cost of reading a backlog";
+  faults            runs three replicas under network and disk faults
+  power             cuts the power of brokers and controllers under load
+  soak              runs all features for hours under random faults
+  sequences         runs random sequences of operations, and compares the results with a model
+  matrix            runs the official gRPC clients, and prints a table of results
+  relay             records the traffic between RocketMQ's programs as golden files
+  failover          measures how long producers wait for a new master
+  background        measures sends beside SQL scans, a backup and a flow
+  operations        measures lists, metrics, quotas and the HTTP API
+  scale             measures a cluster with very many topics, groups or connections
+  tiering           measures tiered storage
+  retention         measures topics with their own retention
+  delivery-figures  measures broadcasting, recorded deliveries and deduplication
+  event-figures     measures the delivery of events
+  flow-figures      measures flows and mirrors
+  order-figures     measures slow consumers of an ordered group
+  read-figures      measures the cost of reading a backlog";
 
 fn main() -> Result<ExitCode> {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -58,6 +60,7 @@ fn main() -> Result<ExitCode> {
         "sequences" => return sequences::main(arguments),
         "soak" => return soak::main(arguments),
         "background" => background::main(arguments)?,
+        "delivery-figures" => delivery_figures::main(arguments)?,
         "event-figures" => event_figures::main(arguments).map_err(|error| anyhow!("{error}"))?,
         "failover" => failover::main(arguments)?,
         "faults" => faults::main(arguments)?,
