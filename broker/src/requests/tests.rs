@@ -220,7 +220,11 @@ fn a_viewer_gets_no_messages_and_a_reader_changes_nothing() {
             let is_without_group = row.code == Code::ReadQueues;
             let has_bodies = matches!(
                 row.code,
-                Code::QueryMessage | Code::ReadKey | Code::GetPopState | Code::GetHeldMessages
+                Code::QueryMessage
+                    | Code::ReadKey
+                    | Code::GetPopState
+                    | Code::GetHeldMessages
+                    | Code::GetDeliveries
             );
             assert_eq!(
                 [admits("viewer"), admits("reader")],

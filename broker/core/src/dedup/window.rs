@@ -16,6 +16,8 @@ pub(super) const CHUNK_BYTES: usize = 8 << 10;
 const TABLES: usize = 256;
 /// The tables that one call of [`Window::expire`] may rebuild.
 const SHRUNK_AT_ONCE: usize = 16;
+/// The room that [`Window::recent`] keeps after a burst of claims.
+const RECENT_KEPT: usize = 1024;
 /// Stands for the chunk of a claimed hash.
 const CLAIMED: u32 = u32::MAX;
 
@@ -29,8 +31,11 @@ struct Mixer(u64);
 
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// The number of each hash's chunk.
+    /// The number of each hash's chunk, once that is complete.
     tables: Vec<HashMap<Key, u32, Mixer>>,
+    /// The claims, and the hashes of the open chunk. A send writes only to this table, which stays in the processor's
+    /// cache. The hashes enter the large tables together, so that their cache misses overlap.
+    recent: HashMap<Key, u32, Mixer>,
     /// The oldest first. The last ones are not saved yet.
     chunks: VecDeque<Chunk>,
     /// The number of the oldest chunk.
@@ -72,6 +77,11 @@ impl Key {
     fn of(hash: u64) -> Self {
         Self([(hash >> 32) as u32, hash as u32])
     }
+
+    #[inline]
+    fn table(self) -> usize {
+        self.0[1] as usize % TABLES
+    }
 }
 
 impl std::hash::Hash for Key {
@@ -112,6 +122,7 @@ impl Default for Window {
         let mixer = Mixer(RandomState::new().hash_one(0));
         Self {
             tables: vec![HashMap::with_hasher(mixer); TABLES],
+            recent: HashMap::with_hasher(mixer),
             chunks: VecDeque::new(),
             first: 0,
             open: Vec::new(),
@@ -126,26 +137,21 @@ impl Window {
         self.ids
     }
 
+    #[inline]
     pub(super) fn look_up(&self, hash: u64) -> Seen {
-        let number = self.tables[hash as usize % TABLES].get(&Key::of(hash));
+        let key = Key::of(hash);
+        let number = self.recent.get(&key).or_else(|| self.tables[key.table()].get(&key));
         number.map_or(Seen::Absent, |number| self.seen(*number))
     }
 
     /// Like [`Self::look_up`], but claims an absent hash.
     #[inline]
     pub(super) fn claim(&mut self, hash: u64) -> Seen {
-        let first = self.first;
-        let mut is_new = false;
-        let number = self.table(hash).entry(Key::of(hash)).or_insert_with(|| {
-            is_new = true;
-            CLAIMED
-        });
-        if is_new || *number < first {
-            *number = CLAIMED;
-            return Seen::Absent;
+        let seen = self.look_up(hash);
+        if matches!(seen, Seen::Absent) {
+            self.recent.insert(Key::of(hash), CLAIMED);
         }
-        let number = *number;
-        self.seen(number)
+        seen
     }
 
     #[cold]
@@ -160,18 +166,21 @@ impl Window {
 
     /// Ends a claim whose message was not stored.
     pub(crate) fn release(&mut self, hash: u64) {
-        self.forget(hash, CLAIMED);
+        if self.recent.get(&Key::of(hash)) == Some(&CLAIMED) {
+            self.recent.remove(&Key::of(hash));
+        }
     }
 
-    /// Removes a hash, unless it has been claimed or noted again.
+    /// Removes a hash from a chunk, unless it has been noted again.
     pub(super) fn forget(&mut self, hash: u64, number: u32) {
-        let table = &mut self.tables[hash as usize % TABLES];
-        if table.get(&Key::of(hash)) == Some(&number) {
-            table.remove(&Key::of(hash));
-            // The next receipt must get another number, or a second caller would remove it too.
-            if number != CLAIMED && number + 1 == self.first + self.chunks.len() as u32 {
-                self.close();
-            }
+        let key = Key::of(hash);
+        // The next receipt must get another number, or a second caller would remove it too.
+        if self.recent.get(&key) == Some(&number) {
+            self.close();
+        }
+        let table = &mut self.tables[key.table()];
+        if table.get(&key) == Some(&number) {
+            table.remove(&key);
         }
     }
 
@@ -182,7 +191,8 @@ impl Window {
             self.chunks.push_back(Chunk { place: None, newest_ms: 0, ids: 0 });
         }
         receipt.write(&mut self.open, hash);
-        self.add_to_last(hash, receipt.stored_ms);
+        let number = self.count_in_last(receipt.stored_ms);
+        self.recent.insert(Key::of(hash), number);
         if self.open.len() >= CHUNK_BYTES {
             self.close();
         }
@@ -192,25 +202,30 @@ impl Window {
     pub(super) fn restore(&mut self, offset: i64, chunk: &[u8]) {
         self.chunks.push_back(Chunk { place: Some(Place::Log(offset)), newest_ms: 0, ids: 0 });
         for (hash, bytes) in receipt::all(chunk) {
-            self.add_to_last(hash, Receipt::stored_ms(bytes).unwrap_or(0));
+            let number = self.count_in_last(Receipt::stored_ms(bytes).unwrap_or(0));
+            insert(&mut self.tables, (Key::of(hash), number), self.first);
         }
     }
 
+    /// Returns the number of the last chunk.
     #[inline]
-    fn add_to_last(&mut self, hash: u64, stored_ms: i64) {
-        let number = self.first + self.chunks.len() as u32 - 1;
-        self.table(hash).insert(Key::of(hash), number);
+    fn count_in_last(&mut self, stored_ms: i64) -> u32 {
         self.ids += 1;
         if let Some(chunk) = self.chunks.back_mut() {
             chunk.newest_ms = chunk.newest_ms.max(stored_ms);
             chunk.ids += 1;
         }
+        self.first + self.chunks.len() as u32 - 1
     }
 
     fn close(&mut self) {
         if let Some(chunk) = self.chunks.back_mut().filter(|chunk| chunk.place.is_none()) {
             chunk.place = Some(Place::Memory(Bytes::copy_from_slice(&self.open)));
             self.open.clear();
+            for entry in self.recent.extract_if(|_, number| *number != CLAIMED) {
+                insert(&mut self.tables, entry, self.first);
+            }
+            self.recent.shrink_to(RECENT_KEPT);
         }
     }
 
@@ -257,16 +272,15 @@ impl Window {
             }
         }
     }
+}
 
-    /// The table of a hash, with room for one more entry.
-    #[inline]
-    fn table(&mut self, hash: u64) -> &mut HashMap<Key, u32, Mixer> {
-        let table = &mut self.tables[hash as usize % TABLES];
-        if table.len() == table.capacity() {
-            rebuild(table, self.first);
-        }
-        table
+#[inline]
+fn insert(tables: &mut [HashMap<Key, u32, Mixer>], (key, number): (Key, u32), first: u32) {
+    let table = &mut tables[key.table()];
+    if table.len() == table.capacity() {
+        rebuild(table, first);
     }
+    table.insert(key, number);
 }
 
 /// Drops the entries of the chunks before `first`, and leaves room for a quarter more.
