@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use protocol::attributes::{KAFKA_ID, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{FirstOffsets, GroupStatus, ScalingChange, StoredRange, Successor};
+use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 use protocol::internal::{self, is_of_group, is_of_proxies};
 use protocol::kafka::{EarlierQueue, TopicRecord};
+use protocol::reply::ReplyCode;
 use protocol::retention::Retention;
 use remoting::clock;
 
@@ -136,6 +138,9 @@ async fn move_topic(
         let free = on_target.map(|it| it.1 + 1).fold(first, i32::max);
         first = record.successor(&source.name, 0).map_or(free, |it| it.1);
     }
+    if table.is_none() {
+        first = Box::pin(first_unused(target, topic, first, &ends)).await?;
+    }
     let mut change = ScalingChange::default();
     for (queue_id, &end) in (first..).zip(&ends) {
         change.starts.push(StoredRange { topic: topic.clone(), queue_id, start: end, end });
@@ -153,6 +158,33 @@ async fn move_topic(
     }
     grow(target, config, first + config.read_queue_nums).await?;
     close(mover, topic, Some(first)).await
+}
+
+/// The first place from `first` on for queues that begin at `ends`. The target may have had more queues than it has now.
+async fn first_unused(
+    target: &Group,
+    topic: &str,
+    mut first: i32,
+    ends: &[i64],
+) -> Result<i32, Error> {
+    let mut queue_id = first;
+    while let Some(&end) = ends.get((queue_id - first) as usize) {
+        let request = GetMaxOffset { topic: topic.to_owned(), queue_id, committed: false };
+        let offset = match target.cluster.ask(&target.address, &request).await {
+            Err(error) if error.is(ReplyCode::TopicNotExist) => 0,
+            reply => reply?.0.offset,
+        };
+        queue_id += 1;
+        // An interrupted run has given its queues their first offsets.
+        let is_reserved = offset == end && {
+            let request = GetMinOffset { topic: topic.to_owned(), queue_id: queue_id - 1 };
+            end == 0 || target.cluster.ask(&target.address, &request).await?.0.offset == end
+        };
+        if offset > 0 && !is_reserved {
+            first = queue_id;
+        }
+    }
+    Ok(first)
 }
 
 /// The offsets of a group in the queues from `first` on.

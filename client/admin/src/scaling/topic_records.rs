@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use protocol::body::TopicConfig;
 use protocol::broadcast::{self, InstanceProgress};
 use protocol::header::pop::{JoinBroadcast, ListInstances};
+use protocol::header::route::DeleteKvConfig;
 use protocol::header::scaling::{ExportTopicRecords, ImportTopicRecords};
 use protocol::reply::ReplyCode;
 use protocol::{dedup, perm};
 use remoting::clock;
 
+use super::compacted::CLAIMS;
 use super::copy::Mover;
 use super::group::Group;
 use crate::cluster::body;
@@ -63,6 +65,12 @@ pub(super) async fn close_windows(Mover { source, target, .. }: &Mover) -> Resul
                 attributes: BTreeMap::new(),
                 ..config
             };
+            // The source may be switched off before it has withdrawn its claim itself.
+            let claim = DeleteKvConfig {
+                namespace: CLAIMS.to_owned(),
+                key: format!("{topic}@{}", source.name),
+            };
+            let _withdrawn_later = source.cluster.broadcast(&claim).await;
             copy_topic(&source.cluster, &source.address, &closed).await?;
         }
     }

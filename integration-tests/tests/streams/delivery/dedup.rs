@@ -80,6 +80,8 @@ fn a_window_has_one_home_through_changes_of_the_cluster() {
     site.ok(&RETIRE.replace("broker-a", "broker-b"), "");
     site.kill_broker(1);
     assert_eq!((keys.map(|key| charge(&site, key)), charge(&site, "later")), (first, later));
+    site.ok("topic delete t --yes", "");
+    site.ok("topic create t --dedup-window 1h", "");
 }
 
 #[test]

@@ -98,3 +98,16 @@ fn the_deliveries_of_a_message_survive_a_crash_and_move_with_it() {
     site.kill_broker(0);
     assert_eq!(rows(&site, &fields), expected);
 }
+
+#[test]
+fn a_retirement_continues_behind_the_queues_that_its_target_has_lost() {
+    let mut site = Site::separate("a", 2, 1, &[]);
+    site.ok("topic create t --queues 2 --retention 7d", "");
+    (0..4).for_each(|queue| site.send("t", queue, queue.to_string()));
+    site.ok("topic update t --queues 1 --yes", "");
+
+    site.ok(RETIRE, "");
+    site.kill_broker(0);
+    integration_tests::cluster::wait_until("the route", || site.queues("t").len() == 3);
+    assert_eq!(site.texts("t").concat(), ["2", "3", "0"]);
+}
