@@ -152,7 +152,7 @@ func recordedDeliveries(s *stage) {
 }
 
 func (s *stage) setShare(percent int) {
-	ferromq("group lane set %s canary --share %d --for-user %s", s.group, percent, s.user)
+	ferromq("group lane update %s canary --share %d --for-user %s", s.group, percent, s.user)
 }
 
 // Starts a consumer as the user of the lane, and waits until the brokers know it.

@@ -116,7 +116,7 @@ def recorded_deliveries(stage):
 
 
 def set_share(stage, percent):
-    ferromq(f"group lane set {stage.group} canary --share {percent} --for-user {stage.user}")
+    ferromq(f"group lane update {stage.group} canary --share {percent} --for-user {stage.user}")
 
 
 def in_lane(stage, start):

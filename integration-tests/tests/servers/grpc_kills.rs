@@ -202,7 +202,7 @@ fn instances_and_lanes_miss_nothing_and_sends_are_stored_once_through_kills() {
     shell.ok(&format!("topic update {TOPIC} --dedup-window 10m"), "");
     shell.ok(&format!("group update {GROUP} --model broadcasting"), "");
     shell.ok("group create lanes", "");
-    shell.ok("group lane set lanes canary --share 50 --for-user new", "");
+    shell.ok("group lane update lanes canary --share 50 --for-user new", "");
     let instance = consumer(&endpoints, GROUP, "old");
     let mut canary = consumer(&endpoints, "lanes", "new");
     let main = consumer(&endpoints, "lanes", "old");

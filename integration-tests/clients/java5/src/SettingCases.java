@@ -145,7 +145,7 @@ final class SettingCases {
     }
 
     private static void setShare(Stage stage, int percent) throws Exception {
-        ferromq("group lane set %s canary --share %d --for-user %s", stage.group, percent, stage.user);
+        ferromq("group lane update %s canary --share %d --for-user %s", stage.group, percent, stage.user);
     }
 
     /** Starts a consumer as the user of the lane, and waits until the brokers know it. */

@@ -94,7 +94,7 @@ fn a_change_of_the_model_asks_before_it_skips_a_backlog() {
     site.fails("group update all --model broadcasting", "", &["skip 1 unread message"]);
     site.ok("group update all --model broadcasting --yes", "");
     site.wait_for_offset("all", "t", 0, 2);
-    site.fails("group lane set all canary --share 5 --for-user u", "", &["cannot have lanes"]);
+    site.fails("group lane update all canary --share 5 --for-user u", "", &["cannot have lanes"]);
 
     assert!(drain(site.proxy(), "all", "topic=t&instance=a", 0).is_empty());
     site.ok("pub t 3", "");

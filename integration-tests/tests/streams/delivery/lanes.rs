@@ -40,7 +40,7 @@ fn a_lane_keeps_its_keys_through_a_restart_and_falls_back_without_its_consumer()
     let runtime = Runtime::new().unwrap();
     site.ok("topic create t --queues 4", "");
     site.ok("group create g", "");
-    site.ok("group lane set g canary --share 20 --for-user next-*", "");
+    site.ok("group lane create g canary --share 20 --for-user next-*", "");
     let proxy = site.proxy().to_string();
     let (_old, main) = consume(&runtime, &proxy, ("g", "t"), "current");
     let (new, canary) = consume(&runtime, &proxy, ("g", "t"), "next-1");
@@ -59,7 +59,7 @@ fn a_lane_keeps_its_keys_through_a_restart_and_falls_back_without_its_consumer()
     wait_for_members(&site, [1, 1]);
     assert_eq!(round(&site, "b", &[&canary, &main])[0], few);
 
-    site.ok("group lane set g canary --share 60", "");
+    site.ok("group lane update g canary --share 60", "");
     let more = round(&site, "c", &[&canary, &main]).swap_remove(0);
     assert!(more.is_superset(&few) && more.len() > 45, "{more:?}");
 

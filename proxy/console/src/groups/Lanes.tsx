@@ -116,7 +116,7 @@ function LaneDialog({ group, lane: before, onClose }: DialogProps) {
     <ActionDialog
       title={editing ? t.editLaneTitle(name) : t.addLane}
       action={t.save}
-      command={ferromq("group lane set", [group.name, name || "NAME"], flags)}
+      command={ferromq("group lane update", [group.name, name || "NAME"], flags)}
       danger={hazards.force}
       basis={versionOf(group)}
       dryRun={{

@@ -16,8 +16,10 @@ pub enum Command {
     /// List the lanes of a group with their connected consumers
     #[command(visible_alias = "ls")]
     List(GroupName),
-    /// Add a lane, or change the given settings of one
-    Set(Settings),
+    /// Add a lane
+    Create(Settings),
+    /// Change the given settings of a lane, or add it if it is missing
+    Update(Settings),
     /// End a lane; its messages and consumers return to the main lane
     #[command(visible_alias = "rm")]
     Delete(LaneName),
@@ -63,15 +65,17 @@ pub(super) async fn run(
         Command::List(GroupName { group }) => {
             Ok(Output::Table(table(admin, &admin.group(group).await?).await?, Vec::new()))
         }
-        Command::Set(Settings {
-            name: LaneName { of, lane: name },
-            share,
-            filter,
-            users,
-            clients,
-        }) => {
+        Command::Create(settings) | Command::Update(settings) => {
+            let Settings { name: LaneName { of, lane: name }, share, filter, users, clients } =
+                settings;
             let known =
                 admin.group(&of.group).await?.lanes.into_iter().find(|lane| lane.name == *name);
+            if known.is_some() && matches!(command, Command::Create(_)) {
+                let text =
+                    format!("the lane `{name}` exists; change it with `ferromq group lane update`");
+                return Err(admin::Error::Invalid(text).into());
+            }
+
             let mut lane = known.unwrap_or_else(|| Lane { name: name.clone(), ..Lane::default() });
             if share.is_some() || filter.is_some() {
                 (lane.share, lane.filter) = (*share, filter.clone());

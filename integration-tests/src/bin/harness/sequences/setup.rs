@@ -30,7 +30,7 @@ pub(crate) fn define(world: &mut World, site: usize) -> Result<()> {
                     world.must(site, &line)?;
                     if kind.lane().is_some() {
                         let flags = format!("--share {CANARY_PERCENT} --for-client {CANARY}");
-                        world.must(site, &format!("group lane set {name} {CANARY} {flags}"))?;
+                        world.must(site, &format!("group lane update {name} {CANARY} {flags}"))?;
                     }
                 }
                 Reader::Flow { .. } => {
