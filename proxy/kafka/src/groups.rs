@@ -8,7 +8,6 @@ pub(crate) mod heartbeats;
 pub(crate) mod listings;
 pub(crate) mod members;
 pub(crate) mod offsets;
-mod pattern;
 pub(crate) mod queues;
 mod subscriptions;
 mod withholding;

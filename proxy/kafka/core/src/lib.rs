@@ -18,6 +18,7 @@ pub mod levels;
 pub mod login;
 mod metrics;
 pub mod outages;
+pub mod pattern;
 mod pipeline;
 pub mod produce;
 pub mod producers;

@@ -33,7 +33,7 @@ pub(super) async fn look_up(context: &Context, lookup: Lookup) -> Result<Topics,
     let Lookup { subscription, known } = &lookup;
     let mut names = subscription.names.clone();
     if !subscription.pattern.is_empty() {
-        let regex = super::pattern::compile(&subscription.pattern)?;
+        let regex = kafka_core::pattern::compile(&subscription.pattern)?;
         let all: Vec<String> = match Box::pin(context.server.topics.list()).await {
             Ok(listed) => listed.into_keys().collect(),
             Err(_) => known.keys().cloned().collect(),

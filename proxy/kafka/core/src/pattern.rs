@@ -2,10 +2,11 @@
 
 use std::sync::LazyLock;
 
-use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError;
 use regex::Captures;
 use regex::bytes::{Regex, RegexBuilder};
+
+use crate::error::Refusal;
 
 /// Limit (Kafka): Compiled regular expression of a subscription. The error is
 /// `INVALID_REGULAR_EXPRESSION`.
@@ -26,7 +27,7 @@ static ITEM: LazyLock<regex::Regex> = LazyLock::new(|| {
 });
 
 /// The result must match the whole name.
-pub(super) fn compile(pattern: &str) -> Result<Regex, Refusal> {
+pub fn compile(pattern: &str) -> Result<Regex, Refusal> {
     let build = |text: &str| {
         let built = RegexBuilder::new(text).unicode(false).size_limit(REGEX_BYTES_MAX).build();
         built.map_err(|error| {
