@@ -13,13 +13,11 @@ use protocol::header::topic::DeleteTopic;
 use protocol::perm;
 
 use super::copy::Mover;
-use super::group::{Group, records};
+use super::group::{CLAIMS, Group, records};
 use super::kafka;
 use crate::error::Error;
 use crate::hidden::unfinished;
 
-/// The namespace in which nameservers record the group of each compacted topic and deduplication window.
-pub(super) const CLAIMS: &str = "FERROMQ_COMPACTED_TOPICS";
 /// The time that consumers get to commit their offsets after the topics have become unreadable.
 const COMMIT_PAUSE: Duration = Duration::from_millis(1500);
 

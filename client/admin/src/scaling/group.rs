@@ -22,6 +22,8 @@ use crate::scope::Scope;
 
 /// A broker waits for its disk, its replicas and its nameservers before it answers a change.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+/// The namespace in which nameservers record the group of each compacted topic and deduplication window.
+pub(super) const CLAIMS: &str = "FERROMQ_COMPACTED_TOPICS";
 const PULL_MESSAGES: i32 = 512;
 
 #[derive(Debug, Clone)]

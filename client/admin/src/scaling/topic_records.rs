@@ -14,9 +14,8 @@ use protocol::reply::ReplyCode;
 use protocol::{dedup, perm};
 use remoting::clock;
 
-use super::compacted::CLAIMS;
 use super::copy::Mover;
-use super::group::Group;
+use super::group::{CLAIMS, Group};
 use crate::cluster::body;
 use crate::error::Error;
 use crate::hazard::Hazard;
