@@ -102,7 +102,12 @@ fn contents(sites: &mut [Site], active: usize, topic: &Topic) -> Result<()> {
                 let mut seen = BTreeSet::new();
                 // After a failover, each site continues from its own state.
                 let previous = results.iter().filter_map(|it| it.previous);
-                for number in previous.filter(|it| *it == 0 || *it > path.before_failover) {
+                let starts = previous.clone().filter(|it| *it == 0).count();
+                ensure!(
+                    starts <= 1 + path.lost_states,
+                    "the flow {name} began without a state {starts} times"
+                );
+                for number in previous.filter(|it| *it > path.before_failover) {
                     ensure!(seen.insert(number), "the flow {name} had the state {number} twice");
                 }
             }

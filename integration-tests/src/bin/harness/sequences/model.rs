@@ -101,6 +101,8 @@ pub(crate) struct Path {
     pub(crate) deliveries: BTreeMap<u64, (usize, String)>,
     /// The events up to this number were sent before a failover. Both sites may have processed them.
     pub(crate) before_failover: u64,
+    /// The failovers that have reported that the standby had no copy of this flow's state yet.
+    pub(crate) lost_states: usize,
 }
 
 impl Topic {
@@ -284,6 +286,7 @@ impl Path {
             rewound,
             deliveries,
             before_failover,
+            lost_states: 0,
         }
     }
 

@@ -60,9 +60,13 @@ pub(super) fn fail_over(world: &mut World) -> Result<()> {
     }
     world.site().kill_all();
     world.resume_ms = None;
-    world.must(to, &format!("mirror failover {} --yes", MIRRORS[to]))?;
+    let report = world.must(to, &format!("mirror failover {} --yes", MIRRORS[to]))?;
     for topic in &mut world.topics {
         topic.fail_over(&world.sites[to].client.numbers(topic.kind.name)?);
+        for path in &mut topic.paths {
+            let sentence = format!("The flow `{}` has no usable copy", path.name);
+            path.lost_states += usize::from(report.contains(&sentence));
+        }
     }
     switch(world)?;
     world.produce(2);
