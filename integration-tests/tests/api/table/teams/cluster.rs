@@ -30,7 +30,7 @@ roles:
   - {name: TEAM-readers, base: reader, names: ['TEAM-*'], users: [TEAM-reader]}
 quotas: [{name: 'Team:TEAM', messages: 100000}, {name: 'User:TEAM', messages: 100000}]
 topics: [{name: TEAM-orders, queues: 1}, {name: TEAM-out}, {name: TEAM-later, kind: delay}, {name: TEAM-open, kind: transaction}]
-groups: [{name: TEAM-billing}, {name: TEAM-audit}]
+groups: [{name: TEAM-billing}, {name: TEAM-audit}, {name: TEAM-caches, model: broadcasting}]
 buses: [{name: TEAM-bus}]
 connections: [{name: TEAM-connection, auth: {type: none}}]
 schemas: [{bus: TEAM-bus, type: TEAM.paid, schema: {required: [total]}}]
