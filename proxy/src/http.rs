@@ -60,26 +60,31 @@ fn table(
     catalogs: &Arc<Catalogs>,
 ) -> Table {
     let (bridge, flows) = events.map(|it| (it.bridge.clone(), it.flows.clone())).unzip();
+    let (definitions, subjects) =
+        events.map(|it| (it.definitions.clone(), it.subjects.clone())).unzip();
     cluster::routes(context)
         .merge(history::routes(context, events.map(|it| it.clone() as Arc<dyn history::Events>)))
         .merge(messaging::routes(proxy, context))
         .merge(bridge.as_ref().map(rules::routes).unwrap_or_default())
+        .merge(definitions.as_ref().map(definitions::routes).unwrap_or_default())
+        .merge(subjects.as_ref().map(registry_api::routes).unwrap_or_default())
         .merge(events.map(|it| apply_route(it, catalogs)).unwrap_or_default())
         .merge(flows.as_ref().map(flow_api::routes).unwrap_or_default())
         .merge(events.map(|it| mirror_api::routes(&it.mirrors)).unwrap_or_default())
-        .merge(sql_api::routes(context, bridge.clone()))
+        .merge(sql_api::routes(context, definitions, bridge.clone()))
         .merge(crate::console_links::routes(&proxy.config.console_links))
         .merge(catalog_api::routes(catalogs))
-        .merge(messages::routes(context, bridge, flows))
+        .merge(messages::routes(context, subjects, bridge, flows))
 }
 
 /// The route for manifests, with the table of all kinds of resources. A kind comes after those that it refers to.
-fn apply_route(Events { bridge, flows, mirrors }: &Events, catalogs: &Arc<Catalogs>) -> Table {
+fn apply_route(events: &Events, catalogs: &Arc<Catalogs>) -> Table {
+    let Events { definitions, bridge, flows, mirrors, .. } = events;
     let mut table = rules::resources(bridge);
     table.push(flow_api::resource(flows));
     table.push(mirror_api::resource(mirrors));
     table.push(catalog_api::resource(catalogs));
-    api::apply_route(table, bridge, |bridge| Box::pin(async move { bridge.catch_up().await }))
+    api::apply_route(table, definitions, |it| Box::pin(async move { it.catch_up().await }))
 }
 
 impl Routes {
@@ -100,7 +105,7 @@ impl Routes {
                 mirrors: events.is_some(),
             },
             lineage: events.map(|it| it.clone() as Arc<dyn api::Lineage>),
-            owners: events.map(|it| it.bridge.clone() as Arc<dyn api::owners::Owners>),
+            owners: events.map(|it| it.definitions.clone() as Arc<dyn api::owners::Owners>),
             topics: Some(proxy.clone()),
             changes: proxy.changes.clone(),
             shutdown: context.shutdown.clone(),

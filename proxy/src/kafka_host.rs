@@ -10,7 +10,7 @@ use backend::{Failed, refused};
 use futures_util::future::BoxFuture;
 use protocol::kafka::is_tombstone;
 use protocol::reply::ReplyCode;
-use rules::{Bridge, Rejection};
+use registry_api::{Rejection, Subjects};
 
 use crate::config::Listener;
 use crate::proxy::Proxy;
@@ -29,7 +29,7 @@ pub(crate) fn server(proxy: &Arc<Proxy>, cluster: &str, admin: Admin) -> Arc<kaf
         is_in_broker: false,
         changes: proxy.changes.clone(),
     };
-    let host = Arc::new(Host { bridge: proxy.bridge.clone(), process: proxy.clone() });
+    let host = Arc::new(Host { subjects: proxy.subjects.clone(), process: proxy.clone() });
     kafka::Server::new(config, host, proxy.gateway.backend.clone(), admin)
 }
 
@@ -47,14 +47,14 @@ pub(crate) trait Process: std::fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct Host {
     /// `None` if the process checks no schemas.
-    pub(crate) bridge: Option<Arc<Bridge>>,
+    pub(crate) subjects: Option<Arc<Subjects>>,
     pub(crate) process: Arc<dyn Process>,
 }
 
 impl kafka::Host for Host {
     fn has_schema<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Result<bool, Failed>> {
         Box::pin(async move {
-            let Some(check) = self.bridge.as_ref().and_then(|it| it.send_check(false)) else {
+            let Some(check) = self.subjects.as_ref().and_then(|it| it.send_check(false)) else {
                 return Ok(false);
             };
             match check.applies_to(topic).await {
@@ -66,7 +66,7 @@ impl kafka::Host for Host {
 
     fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>> {
         Box::pin(async move {
-            let Some(mut check) = self.bridge.as_ref().and_then(|it| it.send_check(false)) else {
+            let Some(mut check) = self.subjects.as_ref().and_then(|it| it.send_check(false)) else {
                 return Ok(());
             };
             for (index, CopyEntry { message: it, .. }) in all.iter().enumerate() {

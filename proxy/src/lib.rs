@@ -22,8 +22,8 @@ mod reports;
 mod schemas;
 mod services;
 
+pub use definitions::make_key as make_event_key;
 pub use http::Routes;
-pub use rules::make_key as make_event_key;
 
 /// The generated servers of the gRPC services for operators and for health checks.
 pub mod service {

@@ -9,23 +9,24 @@ use anyhow::Context as _;
 use auth::{Asks, Credentials};
 use backend::Backend;
 use backend::cluster::Cluster;
-use catalog_api::{CatalogExtension, Catalogs};
-use flow_api::{FlowReferences, Flows};
+use catalog_api::{CatalogExtension, Catalogs, DeclaredFormats};
+use definitions::{Definitions, Vault};
+use flow_api::Flows;
 use futures_util::FutureExt as _;
-use mirror_api::{MirrorReferences, Mirrors};
+use mirror_api::Mirrors;
 use protocol::reply::Refusal;
 use proxy_gateway::Gateway;
 use proxy_gateway::broker_requests::{self, NOTICES_MAX, Notice};
 use proxy_gateway::grpc::query_route::endpoints_of;
 use proxy_gateway::relay::RemotingService;
 use proxy_gateway::renewal;
+use registry_api::Subjects;
 use remoting::http::Health;
 use remoting::outbox::ReplyTo;
 use remoting::process::{DropGuard, Shutdown};
 use remoting::tls::{self, Acceptor, Connector};
 use remoting::workers::Workers;
 use rules::Bridge;
-use rules::Vault;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tracing::warn;
@@ -170,10 +171,13 @@ fn serve(
     }
     let servers = cluster.context.admin.as_ref().ok().map(|it| Directory::shared(it.cluster()));
     let proxy = proxy_of(config, gateway.clone(), remote, cluster.members.as_ref())?;
-    let events = proxy.bridge.clone().map(|bridge| events_of(&proxy, bridge));
+    let events = events_of(&proxy);
     let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
     let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
-    let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
+    let catalogs = Arc::new(Catalogs::new(
+        &cluster.context,
+        proxy.subjects.as_ref().zip(proxy.bridge.as_ref()),
+    ));
     let members = cluster.members.clone();
     let routes = Routes::new(&proxy, cluster, events.as_ref(), &catalogs)?;
     let mut addresses = Vec::new();
@@ -209,9 +213,7 @@ fn serve(
         );
     }
     if let Some(events) = &events {
-        serving.spawn(events.bridge.clone().run());
-        serving.spawn(events.flows.clone().run());
-        serving.spawn(events.mirrors.clone().run());
+        spawn_events(events, &gateway.ending, &mut serving);
     }
     serving.spawn(catalog_api::register_formats(catalogs.clone()));
     serving.spawn(catalog_api::sample_periodically(catalogs));
@@ -252,11 +254,19 @@ fn proxy_of(
     remote: Option<Admin>,
     members: Option<&Credentials>,
 ) -> anyhow::Result<Arc<Proxy>> {
-    let bridge =
-        config.event_bridge.then(|| bridge_of(&config, &gateway, remote, members)).transpose()?;
+    let events = config.event_bridge.then(|| bridge_of(&config, &gateway, remote, members));
+    let (subjects, bridge) = events.transpose()?.unzip();
     let client_metrics = ClientMetrics::default();
     let health = Health::new(gateway.ending.clone());
-    Ok(Arc::new(Proxy { config, gateway, health, bridge, client_metrics, changes: Arc::default() }))
+    Ok(Arc::new(Proxy {
+        config,
+        gateway,
+        health,
+        bridge,
+        subjects,
+        client_metrics,
+        changes: Arc::default(),
+    }))
 }
 
 fn bridge_of(
@@ -264,17 +274,23 @@ fn bridge_of(
     gateway: &Gateway,
     remote: Option<Admin>,
     members: Option<&Credentials>,
-) -> anyhow::Result<Arc<Bridge>> {
+) -> anyhow::Result<(Arc<Subjects>, Arc<Bridge>)> {
     let mut vault = Vault::new(config.event_key_file.as_deref(), members)?;
     if let Some(path) = &config.own_key_file {
         vault = vault.with_own_key(path)?;
     }
     let settings = config.event_settings(remote.map(|it| it.cluster().clone()));
-    let backend = gateway.backend.clone();
+    let formats = Box::<DeclaredFormats>::default();
+    let definitions =
+        Arc::new(Definitions::new(gateway.backend.clone(), vault, kinds(), Some(formats)));
+    let subjects = Arc::new(Subjects::new(definitions, settings.cluster.clone()));
+
     let ending = gateway.ending.clone();
-    let bridge = Bridge::new(backend, &gateway.own_id, ending, settings, vault, extensions());
-    gateway.schemas.get_or_init(|| Box::new(Registry(bridge.clone())));
-    Ok(bridge)
+    let extensions: Vec<Box<dyn rules::Extension>> =
+        vec![Box::new(CatalogExtension(subjects.clone()))];
+    let bridge = Bridge::new(subjects.clone(), &gateway.own_id, ending, settings, extensions);
+    gateway.schemas.get_or_init(|| Box::new(Registry(subjects.clone())));
+    Ok((subjects, bridge))
 }
 
 /// The Kafka protocol needs nameservers, which a broker in this process may lack.
@@ -288,18 +304,44 @@ fn kafka_of(
     Some(server)
 }
 
-fn extensions() -> Vec<Box<dyn rules::Extension>> {
-    vec![Box::new(FlowReferences), Box::new(MirrorReferences), Box::<CatalogExtension>::default()]
+/// All kinds of definitions.
+fn kinds() -> Vec<definitions::kind::Kind> {
+    let others = [definitions::connections::KIND, flow_api::FLOWS, mirror_api::MIRRORS];
+    rules::KINDS.into_iter().chain(others).collect()
 }
 
-fn events_of(proxy: &Proxy, bridge: Arc<Bridge>) -> Arc<Events> {
+fn events_of(proxy: &Proxy) -> Option<Arc<Events>> {
+    let (subjects, bridge) = proxy.subjects.clone().zip(proxy.bridge.clone())?;
+    let definitions = subjects.definitions.clone();
     let Proxy { config, gateway, .. } = proxy;
     let Gateway { own_id, ending, .. } = &**gateway;
     let body_bytes_max = gateway.config.body_bytes_max;
-    let flows = Flows::new(bridge.clone(), own_id, ending.clone(), &config.flows, body_bytes_max);
-    let mirrors =
-        Mirrors::new(bridge.clone(), flows.clone(), own_id, ending.clone(), config.runs_mirrors);
-    Arc::new(Events { bridge, flows, mirrors })
+    let flows = Flows::new(
+        definitions.clone(),
+        bridge.clone(),
+        own_id,
+        ending.clone(),
+        &config.flows,
+        body_bytes_max,
+    );
+    let mirrors = Mirrors::new(
+        definitions.clone(),
+        bridge.sink_context(),
+        bridge.clone(),
+        flows.clone(),
+        own_id,
+        ending.clone(),
+        config.runs_mirrors,
+    );
+    Some(Arc::new(Events { definitions, subjects, bridge, flows, mirrors }))
+}
+
+fn spawn_events(events: &Events, ending: &Shutdown, serving: &mut JoinSet<()>) {
+    serving.spawn(events.definitions.clone().run(ending.clone()));
+    serving.spawn(events.subjects.clone().run(ending.clone()));
+    serving.spawn(events.bridge.clone().run());
+    serving.spawn(events.flows.clone().run());
+    serving.spawn(events.mirrors.clone().run());
 }
 
 fn metrics_of(proxy: &Arc<Proxy>, events: Option<&Events>) -> Metrics {

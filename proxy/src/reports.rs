@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Failed};
+use definitions::Definitions;
 use flow_api::Flows;
 use futures_util::future::{BoxFuture, join_all};
 use mirror_api::Mirrors;
@@ -21,6 +22,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use proxy_gateway::clients::{Client, published};
 use proxy_gateway::members::shortened;
+use registry_api::Subjects;
 use remoting::clock;
 use remoting::process::Shutdown;
 use rules::Bridge;
@@ -46,9 +48,11 @@ const TOPICS_PER_CLIENT_MAX: usize = 32;
 const TEXT_BYTES_MAX: usize = 256;
 const TARGETS_MAX: usize = 1000;
 
-/// The rules, flows and mirrors of this proxy.
+/// The definitions, rules, flows and mirrors of this proxy.
 #[derive(Debug)]
 pub(crate) struct Events {
+    pub definitions: Arc<Definitions>,
+    pub subjects: Arc<Subjects>,
     pub bridge: Arc<Bridge>,
     pub flows: Arc<Flows>,
     pub mirrors: Arc<Mirrors>,
@@ -158,7 +162,7 @@ impl Reporter {
             self.report.failing_targets = failing;
         }
         if let Some(events) = &self.events {
-            let secrets = events.bridge.secrets();
+            let secrets = events.definitions.secrets();
             has_changed |= secrets != self.report.secrets;
             self.report.secrets = secrets;
         }

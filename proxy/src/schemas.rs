@@ -1,13 +1,13 @@
-//! Connects the gateway to the schema registry of the event bridge.
+//! Connects the gateway to the schema registry.
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use proxy_gateway::schemas::{Rejection, SchemaCheck, Schemas};
-use rules::{Bridge, SendCheck};
+use registry_api::{SendCheck, Subjects};
 
 #[derive(Debug)]
-pub(crate) struct Registry(pub(crate) Arc<Bridge>);
+pub(crate) struct Registry(pub(crate) Arc<Subjects>);
 
 impl Schemas for Registry {
     fn begin_check(&self) -> Option<Box<dyn SchemaCheck + '_>> {
@@ -35,9 +35,9 @@ impl SchemaCheck for Check<'_> {
     }
 }
 
-fn convert(rejection: rules::Rejection) -> Rejection {
+fn convert(rejection: registry_api::Rejection) -> Rejection {
     match rejection {
-        rules::Rejection::Unavailable(failed) => Rejection::Unavailable(failed),
+        registry_api::Rejection::Unavailable(failed) => Rejection::Unavailable(failed),
         other => Rejection::Invalid(other.to_string()),
     }
 }

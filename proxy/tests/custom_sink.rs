@@ -6,13 +6,15 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use connector::{CompiledTarget, Connector, Delivery, Parameter, Receipt, Sink, SinkError};
+use definitions::{Definitions, Vault};
 use events::rule::Batch;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
+use registry_api::Subjects;
 use remoting::http::Router;
 use remoting::process::Shutdown;
-use rules::{Bridge, Settings, Vault};
+use rules::{Bridge, Settings};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
@@ -115,8 +117,11 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         local_address: [127, 0, 0, 1].into(),
         cluster: None,
     };
-    let bridge =
-        Bridge::new(Arc::new(local), "test", shutdown, settings, Vault::default(), Vec::new());
+    let definitions =
+        Arc::new(Definitions::new(Arc::new(local), Vault::default(), rules::KINDS.to_vec(), None));
+    let subjects = Arc::new(Subjects::new(definitions.clone(), None));
+    let bridge = Bridge::new(subjects, "test", shutdown.clone(), settings, Vec::new());
+    tokio::spawn(definitions.run(shutdown));
     tokio::spawn(bridge.clone().run());
     let gate = api::Gate::new(Box::new(api::NoUsers), api::Settings::default()).unwrap();
     api::Service::new(rules::routes(&bridge), gate).router(api::Port::Plain)

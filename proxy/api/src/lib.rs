@@ -48,7 +48,7 @@ pub use page::{Key, ListQuery, Missing, Page, Sort};
 pub use permission::{
     DELETE, GET, LIST, Need, PUBLISH, Permission, READ, SAVE, SUBSCRIBE, UPDATE, VIEW,
 };
-pub use resource::{Change, Plan, Resource, apply_route};
+pub use resource::{Plan, Resource, apply_route};
 pub use route::{Effect, Route};
 pub use serve::Service;
 pub use table::{Routes, Table};

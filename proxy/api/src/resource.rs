@@ -1,14 +1,13 @@
 //! The contract of a kind of resource, and the route `/v1/apply`, which loops over a table of kinds.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use admin::hazard::Hazard;
+use api_types::apply::{Change, Response};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::Serialize;
+use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
 use crate::answer::Json;
@@ -78,67 +77,15 @@ impl fmt::Debug for Resource {
     }
 }
 
-// The effect of saving the entries of one kind, or of a whole manifest. A doc comment would become part of the OpenAPI
-// document.
-#[derive(Debug, Default, Serialize, JsonSchema)]
+/// The effect of saving the entries of one kind. [`Response`] describes the first three fields.
+#[derive(Debug, Default)]
 pub struct Plan {
-    /// The effect on each resource except the flows.
     pub changes: Vec<Change>,
-    /// Likely mistakes in the rules and mirrors. The field is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// The archived and the waiting events that the changes drop. The field is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<String>,
     /// The effects that need `force`.
-    #[serde(skip)]
     pub hazards: Vec<Hazard>,
 }
-
-/// The effect of saving one resource.
-#[derive(Debug, Serialize, JsonSchema)]
-#[schemars(rename = "ManifestChange")]
-pub struct Change {
-    /// `bus`, `connection`, `destination`, `schema`, `rule`, `webhook`, `archive`, `mirror`, `team`, `service`, `channel` or `type`.
-    kind: &'static str,
-    /// The name, as `BUS/NAME` for a resource of a bus.
-    name: String,
-    /// `create`, `update` or `none`.
-    change: &'static str,
-    /// For an update, the stored resource with its secrets masked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    before: Option<Value>,
-    /// For an update, the new resource with its secrets masked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    after: Option<Value>,
-}
-
-impl Change {
-    /// Compares the stored resource, if there is one, with the new one. `shown` must mask the secrets of a resource.
-    pub fn new<T: PartialEq>(
-        kind: &'static str,
-        name: String,
-        (before, after): (Option<T>, T),
-        shown: impl Fn(&T) -> Value,
-    ) -> Self {
-        let (change, before, after) = match before {
-            None => ("create", None, None),
-            Some(before) if before == after => ("none", None, None),
-            Some(before) => ("update", Some(shown(&before)), Some(shown(&after))),
-        };
-        Self { kind, name, change, before, after }
-    }
-}
-
-#[derive(Serialize, JsonSchema)]
-struct AppliedManifest {
-    applied: ManifestCounts,
-    #[serde(flatten)]
-    plan: Plan,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct ManifestCounts(BTreeMap<&'static str, usize>);
 
 /// The route `/v1/apply` for a table of kinds. `catch_up` runs first, and loads the changes that other proxies made.
 pub fn apply_route<S: Send + Sync + 'static>(
@@ -160,20 +107,20 @@ pub fn apply_route<S: Send + Sync + 'static>(
         .amend(move |it| it["components"]["schemas"]["ManifestCounts"] = counts.clone())
 }
 
-async fn apply(table: Arc<Vec<Resource>>, call: Call<ForceQuery>) -> Result<Json<AppliedManifest>> {
+async fn apply(table: Arc<Vec<Resource>>, call: Call<ForceQuery>) -> Result<Json<Response>> {
     let mut manifest = Manifest::read(&call.request.body, &all_lists(&table))?;
     manifest.author = call.caller.name().map(str::to_owned);
     let manifest = Arc::new(manifest);
 
-    let mut counts = BTreeMap::new();
-    let mut whole = Plan::default();
+    let mut whole = Response::default();
+    let mut all_hazards = Vec::new();
     let mut planned = Vec::new();
     let neighbours = &call.caller.neighbours;
     manifest.names("flows").iter().try_for_each(|name| neighbours.check("flow", name))?;
     for kind in table.iter() {
         let count: usize = kind.lists.iter().map(|list| manifest.entries(list.name).count()).sum();
         if count > 0 || kind.is_always_counted {
-            counts.insert(kind.count.0, count);
+            whole.applied.0.insert(kind.count.0.to_owned(), count);
         }
         if count > 0 {
             let Plan { changes, warnings, losses, hazards } = (kind.plan)(manifest.clone()).await?;
@@ -184,18 +131,18 @@ async fn apply(table: Arc<Vec<Resource>>, call: Call<ForceQuery>) -> Result<Json
             whole.changes.extend(changes);
             whole.warnings.extend(warnings);
             whole.losses.extend(losses);
-            whole.hazards.extend(hazards);
+            all_hazards.extend(hazards);
             planned.push(kind);
         }
     }
     if !call.dry_run {
-        guard::check(&whole.hazards, call.query.force)?;
+        guard::check(&all_hazards, call.query.force)?;
         planned.sort_by_key(|kind| kind.is_saved_last);
         for kind in planned {
             (kind.save)(manifest.clone()).await?;
         }
     }
-    Ok(Json(AppliedManifest { applied: ManifestCounts(counts), plan: whole }))
+    Ok(Json(whole))
 }
 
 fn all_lists(table: &[Resource]) -> Vec<List> {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::{Change, Error, List, Manifest, Plan, Resource, Result};
+use api::{Error, List, Manifest, Plan, Resource, Result};
+use api_types::apply::Change;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use remoting::http::Router;

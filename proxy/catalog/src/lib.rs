@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod assemble;
+pub mod cache;
 mod channel;
 pub mod consumer;
 pub mod declaration;

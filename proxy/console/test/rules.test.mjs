@@ -275,7 +275,7 @@ test("a connection keeps its secret out of the page, and a replay uses it", asyn
   const targets = [{ name: "crm", type: "http", connection: "crm", config: { url: `${url}/crm` } }];
   await cluster.api("PUT", "/v1/buses/default/rules/sales", { pattern: { id: ["small"] }, targets });
   await tab.click("Delete");
-  await tab.see("It is used once: sales");
+  await tab.see("It cannot be deleted while these use it: default/sales");
   await tab.click("Cancel");
   await shows(tab, "crm", "Used by");
   await tab.visit("Pipelines", "Archives");

@@ -1,28 +1,19 @@
 //! Saves the records of another cluster's configuration in this one, with the checks of the API.
 
-use std::fmt;
-
 use api::{Error, Result};
+use definitions::{Adopter, IfExists, connections, secret_fields};
 use futures_util::future::BoxFuture;
 use json::Exact;
 use serde::de::DeserializeOwned;
 
 use crate::bridge::Bridge;
-use crate::control::IfExists;
 use crate::control::waiting::IfWaiting;
-use crate::plan::secret_fields;
-
-/// A kind of resource that a mirror can copy.
-pub trait Adopter: fmt::Debug + Send + Sync {
-    /// Creates or replaces the resource that another cluster stores as `record` under `key`. `None` deletes it.
-    fn adopt<'a>(&'a self, key: &'a str, record: Option<Exact>) -> BoxFuture<'a, Result<()>>;
-}
 
 impl Adopter for Bridge {
     fn adopt<'a>(&'a self, key: &'a str, record: Option<Exact>) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            self.catch_up().await;
-            let record = record.map(|it| self.configuration.sealing.open(key, it));
+            self.definitions.catch_up().await;
+            let record = record.map(|it| self.definitions.open(key, it));
             let control = &self.control;
             let replace = IfExists::Replace;
             // The other cluster has asked its user.
@@ -31,8 +22,8 @@ impl Adopter for Bridge {
                 (["bus", _], Some(it)) => control.save_bus(read(&it)?, replace).await.map(drop),
                 (["connection", _], Some(it)) => {
                     let decrypted = secret_fields::connection(it.rounded);
-                    let decrypted = decrypted.map_err(|it| Error::conflict(format!("{it:#}")))?;
-                    control.save_connection(decrypted, replace).await.map(drop)
+                    let decrypted = decrypted.map_err(|it| Error::conflict(it.to_string()))?;
+                    connections::save(&self.definitions, decrypted, replace).await.map(drop)
                 }
                 (["destination", _], Some(it)) => {
                     control.save_destination(read(&it)?, replace).await.map(drop)

@@ -12,28 +12,26 @@ pub(crate) mod amazon;
 mod apache;
 pub(crate) mod apply;
 mod archives;
+mod authors;
 mod buses;
 mod code;
-mod connections;
 mod counters;
 mod dead_letters;
+mod destinations;
 mod encoding;
 mod handler;
 mod needs;
 mod preview;
 mod put;
-mod registry;
 mod rules;
 mod schemas;
-mod subjects;
 mod test;
 pub(crate) mod webhook_requests;
 mod webhook_sources;
 
 /// The path of each kind of record. A bus comes after the objects below its path.
-const RECORDS: [(&str, &str); 7] = [
+const RECORDS: [(&str, &str); 6] = [
     ("/v1/archives/{archive}", "archive"),
-    ("/v1/connections/{connection}", "connection"),
     ("/v1/destinations/{destination}", "destination"),
     ("/v1/buses/{bus}/rules/{rule}", "rule"),
     ("/v1/buses/{bus}/replays/{replay}", "replay"),
@@ -54,12 +52,10 @@ pub fn routes(bridge: &Arc<Bridge>) -> Table {
         counters::routes,
         preview::routes,
         test::routes,
-        connections::routes,
+        destinations::routes,
         schemas::routes,
-        subjects::routes,
         code::routes,
         webhook_sources::routes,
-        registry::routes,
         amazon::routes,
         apache::routes,
     ] {

@@ -57,7 +57,7 @@ impl Bridge {
     /// Finds an archive that the caller may read.
     pub fn open_archive(&self, caller: &Caller, name: &str) -> api::Result<ArchiveContents> {
         let compiled = self.permitted_archive(caller, name, READ)?;
-        let bus = self.configuration.bus(&compiled.archive.bus)?;
+        let bus = self.definitions.bus(&compiled.archive.bus)?;
         let topic =
             compiled.archive.copy_topic.as_deref().unwrap_or_else(|| bus.topic()).to_owned();
         Ok(ArchiveContents {

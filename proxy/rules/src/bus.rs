@@ -15,17 +15,18 @@ use std::sync::Arc;
 use admin::cluster::Cluster;
 use api::Result;
 use backend::{Backend, Entry, Failed};
+use definitions::Definitions;
 use events::event::Event;
 use parking_lot::Mutex;
 use protocol::id::UniqueIds;
 use protocol::kafka::records::send_flags;
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
+use registry_api::{Rejection, Subjects};
 use remoting::clock;
 use tokio::sync::Semaphore;
 use worker::topics::{self, Placement};
 
-use crate::enforcement::{Rejection, SendCheck};
 use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::validator::{CHECKED, SchemaViolation};
@@ -37,6 +38,8 @@ pub(crate) const EVENTS_MAX: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Buses {
     pub(crate) backend: Arc<Backend>,
+    pub(crate) definitions: Arc<Definitions>,
+    pub(crate) subjects: Arc<Subjects>,
     pub(crate) configuration: Arc<Configuration>,
     /// It is `None` if the backend is a broker in this process.
     pub(crate) cluster: Option<Cluster>,
@@ -109,7 +112,7 @@ impl PublishError {
 impl Buses {
     /// `local_address` is an IP address of this proxy; it becomes part of message ids.
     pub(crate) fn new(
-        backend: Arc<Backend>,
+        subjects: Arc<Subjects>,
         configuration: Arc<Configuration>,
         body_bytes_max: usize,
         local_address: IpAddr,
@@ -117,7 +120,9 @@ impl Buses {
     ) -> Self {
         let ids = Mutex::new(UniqueIds::new(local_address, std::process::id(), rand::random()));
         Self {
-            backend,
+            backend: subjects.definitions.backend.clone(),
+            definitions: subjects.definitions.clone(),
+            subjects,
             configuration,
             cluster,
             body_bytes_max,
@@ -140,8 +145,8 @@ impl Buses {
         mut events: Vec<Event>,
     ) -> Result<Vec<Result<Placement, PublishError>>> {
         let Self { backend, configuration, .. } = self;
-        configuration.catch_up_for(name).await;
-        let bus = configuration.bus(name)?;
+        configuration.definitions.catch_up_for(name).await;
+        let bus = configuration.definitions.bus(name)?;
 
         let validator = configuration.validator(name);
         let mut validated = match validator {
@@ -161,7 +166,7 @@ impl Buses {
         let mut outcomes: Vec<Result<Placement, PublishError>> = Vec::with_capacity(events.len());
         let mut indexes = Vec::new();
         let mut messages = Vec::with_capacity(events.len());
-        let mut check = SendCheck::new(configuration, false);
+        let mut check = self.subjects.send_check(false);
         for event in &events {
             let valid = validated.next().unwrap_or(Ok(())).map_err(PublishError::Schema);
             let mut entry = valid.and_then(|()| self.entry(event));

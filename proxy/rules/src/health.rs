@@ -1,23 +1,18 @@
-//! The figures of rules for the history and the findings of the cluster.
+//! The statistics of rules for the history and the findings of the cluster.
 
 use std::sync::atomic::Ordering;
 
-use protocol::body::history::{FailingTarget, SecretsReport, SeriesKey, SeriesKind};
+use protocol::body::history::{FailingTarget, SeriesKey, SeriesKind};
 use remoting::clock;
 
 use crate::bridge::Bridge;
 use crate::delivery::backlog;
 
 impl Bridge {
-    /// The key of this proxy, and the definitions whose secrets are not sealed with it.
-    pub fn secrets(&self) -> SecretsReport {
-        self.configuration.sealing.report()
-    }
-
     /// The names of all rules, as `BUS/RULE`.
     pub fn rule_names(&self) -> Vec<String> {
         let plan = self.configuration.plan();
-        let rules = plan.buses().into_iter().flat_map(|bus| plan.rules(&bus.name));
+        let rules = self.definitions.buses().into_iter().flat_map(|bus| plan.rules(&bus.name));
         rules.map(|it| format!("{}/{}", it.rule.bus, it.rule.name)).collect()
     }
 

@@ -75,7 +75,7 @@ impl Bridge {
             page.metric(&INVALID).add(&[("bus", bus)], invalid.cast_signed());
             page.metric(&UNDECODABLE).add(&[("bus", bus)], undecodable.cast_signed());
         }
-        for (topic, count) in self.configuration.rejections.lock().iter() {
+        for (topic, count) in &self.subjects.rejections() {
             page.metric(&REJECTED).add(&[("topic", topic)], count.cast_signed());
         }
         let mut reported = HashSet::new();

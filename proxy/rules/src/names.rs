@@ -3,18 +3,12 @@
 pub(crate) use events::rule::dead_letter_topic;
 use events::rule::reader_group;
 use protocol::internal;
-use worker::{ConfigNames, WorkerGroup};
+use worker::WorkerGroup;
 
 /// The consumer group in which proxies register. It is also used for pulls that commit no offset.
 pub(crate) const GROUP: &str = protocol::name::EVENT_BRIDGE_GROUP;
 pub(crate) const WORKERS: WorkerGroup =
     WorkerGroup { name: GROUP, heartbeat_topic: internal::EVENT_HEARTBEAT_TOPIC };
-pub(crate) const CONFIG: ConfigNames = ConfigNames {
-    topic: protocol::name::EVENT_RULES_TOPIC,
-    marker_topic: internal::RULES_MARKER_TOPIC,
-    probe_prefix: internal::EVENT_PROBE_PREFIX,
-    group: GROUP,
-};
 /// The topic of deliveries that wait for a retry.
 pub(crate) const RETRY_TOPIC: &str = internal::EVENT_RETRY_TOPIC;
 /// The number of queues per broker in a new bus, retry or dead-letter topic.

@@ -3,36 +3,29 @@
 
 pub(crate) mod compiled;
 pub(crate) mod configuration;
-pub(crate) mod keys;
-pub(crate) mod sealing;
-pub(crate) mod secret_fields;
 pub(crate) mod standby;
 pub(crate) mod tokens;
 pub(crate) mod validator;
-pub(crate) mod vault;
 
 pub(crate) use configuration::Configuration;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use connector::{CompiledTarget, Connector};
+use definitions::keys::{ADDED_TARGETS, ARCHIVE, AUTHORS, AddedTargets, CLAIM, CONFIG, read};
 use events::event::{Event, REPLAY};
 use events::failure::Failure;
 use events::filter::Filter;
 use events::matcher::Matcher;
-use events::rule::{
-    Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State, optional_filter,
-};
+use events::rule::{Bus, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State, optional_filter};
 use events::standby::{HANDOVER, SOURCE, TAKEOVER};
 use json::Exact;
-use registry::Registry;
 use tracing::warn;
 
 use crate::archives::definition::{Archive, CompiledArchive};
-use crate::names::{CONFIG, RETRY_TOPIC, Reader};
+use crate::names::{RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{ADDED_TARGETS, ARCHIVE, AUTHORS, AddedTargets, CLAIM, read};
 use crate::plan::standby::Standby;
 use crate::plan::tokens::SourceTokens;
 
@@ -41,19 +34,24 @@ use crate::plan::tokens::SourceTokens;
 pub(crate) struct Plan {
     connectors: &'static [Connector],
     buses: BTreeMap<String, BusEntry>,
-    /// The decrypted connections by name, or an error message for a connection that cannot be
-    /// decrypted or parsed.
-    connections: HashMap<String, Result<Arc<Connection>, String>>,
     destinations: BTreeMap<String, Destination>,
     replays: BTreeMap<(String, String), CompiledReplay>,
     pub(crate) archives: BTreeMap<String, Arc<CompiledArchive>>,
     pub(crate) source_tokens: SourceTokens,
     pub(crate) standby: Standby,
-    pub(crate) registry: Arc<Registry>,
     /// Whether retries may have outlived their rules.
     expects_retries: bool,
     /// Incremented on every change, so that callers can cache results derived from the plan.
     pub(crate) generation: u64,
+}
+
+/// The reason why a record cannot be compiled.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRecord {
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
 }
 
 /// A replay with its parsed filter. Without a filter, all events are replayed.
@@ -122,31 +120,8 @@ impl Plan {
         }
 
         self.generation += 1;
-        let outcome = match parts[..] {
-            ["bus", name] => read(value).map(|bus| self.change_bus(name, bus)),
-            ["rule", bus, name] => read(value).and_then(|rule| self.change_rule(bus, name, rule)),
-            [ADDED_TARGETS, bus, rule] => {
-                read(value).map(|added| self.change_added_targets(bus, rule, added))
-            }
-            ["connection", name] => self.change_connection(name, value),
-            ["destination", name] => read(value).map(|destination| {
-                self.change_destination(name, destination);
-            }),
-            ["replay", bus, name] => {
-                read(value).and_then(|replay| self.change_replay(bus, name, replay))
-            }
-            [ARCHIVE, name] => self.change_archive(name, value),
-            [SOURCE | TAKEOVER | HANDOVER, _] => self.standby.change(key, value),
-            ["source", _, _] => {
-                self.source_tokens.change(key, value.as_deref());
-                Ok(())
-            }
-            // Ignore other keys: they belong to the Amazon or Apache API, or to a newer release.
-            _ => Ok(()),
-        };
-
-        if let Err(error) = outcome {
-            warn!(key, error, "ignoring an invalid record in the event bridge's configuration");
+        if let Err(error) = self.compile(key, &parts, value) {
+            warn!(key, %error, "ignoring an invalid record in the event bridge's configuration");
         }
 
         match parts[..] {
@@ -164,6 +139,27 @@ impl Plan {
         }
     }
 
+    fn compile(
+        &mut self,
+        key: &str,
+        parts: &[&str],
+        value: Option<Exact>,
+    ) -> Result<(), InvalidRecord> {
+        match *parts {
+            ["bus", name] => self.change_bus(name, read(value)?),
+            ["rule", bus, name] => self.change_rule(bus, name, read(value)?)?,
+            [ADDED_TARGETS, bus, rule] => self.change_added_targets(bus, rule, read(value)?),
+            ["destination", name] => self.change_destination(name, read(value)?),
+            ["replay", bus, name] => self.change_replay(bus, name, read(value)?)?,
+            [ARCHIVE, name] => self.change_archive(name, value)?,
+            [SOURCE | TAKEOVER | HANDOVER, _] => self.standby.change(key, value)?,
+            ["source", _, _] => self.source_tokens.change(key, value.as_deref()),
+            // Other keys belong to other kinds, to the Amazon or Apache API, or to a newer release.
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// The targets of the rule that the record `key` describes; empty for other kinds of records.
     pub(crate) fn targets_of(&self, key: &str) -> Vec<Arc<CompiledTarget>> {
         let names = key.split_once('/').filter(|(kind, _)| matches!(*kind, "rule" | ADDED_TARGETS));
@@ -172,25 +168,11 @@ impl Plan {
         compiled.map(|compiled| compiled.targets.clone()).unwrap_or_default()
     }
 
-    fn change_connection(&mut self, name: &str, value: Option<Exact>) -> Result<(), String> {
-        let Some(value) = value else {
-            self.connections.remove(name);
-            return Ok(());
-        };
-        let decrypted = secret_fields::connection(value.rounded).map(Arc::new);
-        let decrypted =
-            decrypted.map_err(|error| format!("cannot load the connection `{name}`: {error:#}"));
-        let outcome = decrypted.as_ref().map(|_| ()).map_err(String::clone);
-        self.connections.insert(name.to_owned(), decrypted);
-        outcome
-    }
-
-    fn change_archive(&mut self, name: &str, value: Option<Exact>) -> Result<(), String> {
+    fn change_archive(&mut self, name: &str, value: Option<Exact>) -> Result<(), InvalidRecord> {
         self.archives.remove(name);
         let Some(value) = value else { return Ok(()) };
-        let archive =
-            crate::migration::archive(value.rounded).map_err(|error| error.to_string())?;
-        let compiled = CompiledArchive::new(archive).map_err(|invalid| invalid.to_string())?;
+        let archive = crate::migration::archive(value.rounded)?;
+        let compiled = CompiledArchive::new(archive)?;
         self.archives.insert(name.to_owned(), Arc::new(compiled));
         Ok(())
     }
@@ -200,14 +182,14 @@ impl Plan {
         bus: &str,
         name: &str,
         replay: Option<Replay>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Invalid> {
         let key = (bus.to_owned(), name.to_owned());
         let Some(replay) = replay else {
             self.replays.remove(&key);
             return Ok(());
         };
 
-        let filter = filter_of(&replay).map_err(|invalid| invalid.to_string())?;
+        let filter = filter_of(&replay)?;
         self.replays.insert(key, CompiledReplay { replay, filter });
         Ok(())
     }
@@ -231,13 +213,12 @@ impl Plan {
         }
     }
 
-    fn change_rule(&mut self, bus: &str, name: &str, rule: Option<Rule>) -> Result<(), String> {
+    fn change_rule(&mut self, bus: &str, name: &str, rule: Option<Rule>) -> Result<(), Invalid> {
         let entry = self.buses.entry(bus.to_owned()).or_default();
         self.expects_retries |= rule.is_none() && entry.rules.contains_key(name);
         entry.remove(name);
         let Some(rule) = rule else { return Ok(()) };
-        let mut compiled =
-            CompiledRule::new(self.connectors, rule).map_err(|invalid| invalid.to_string())?;
+        let mut compiled = CompiledRule::new(self.connectors, rule)?;
         compiled.complete(&self.destinations);
         entry.add(name, compiled);
         Ok(())
@@ -258,13 +239,11 @@ impl Plan {
         known.or_else(|| (name == DEFAULT_BUS).then(|| Bus::named(name)))
     }
 
+    /// The buses that have a record, and the default bus.
     pub(crate) fn buses(&self) -> Vec<Bus> {
-        let mut buses: Vec<Bus> =
-            self.buses.values().filter_map(|entry| entry.bus.clone()).collect();
-        if buses.iter().all(|bus| bus.name != DEFAULT_BUS) {
-            buses.insert(0, Bus::named(DEFAULT_BUS));
-        }
-        buses
+        let default = (!self.buses.contains_key(DEFAULT_BUS)).then_some(DEFAULT_BUS);
+        let names = default.into_iter().chain(self.buses.keys().map(String::as_str));
+        names.filter_map(|name| self.bus(name)).collect()
     }
 
     pub(crate) fn rule(&self, bus: &str, name: &str) -> Option<Arc<CompiledRule>> {
@@ -277,33 +256,6 @@ impl Plan {
 
     pub(crate) fn all_rules(&self) -> Vec<Arc<CompiledRule>> {
         self.buses.values().flat_map(|entry| entry.rules.values().cloned()).collect()
-    }
-
-    /// A connection with its secrets, or a message that explains why it is not available.
-    pub(crate) fn connection(&self, name: &str) -> Result<Arc<Connection>, String> {
-        let missing = || Err(format!("there is no connection `{name}`"));
-        self.connections.get(name).cloned().unwrap_or_else(missing)
-    }
-
-    pub(crate) fn connections(&self) -> Vec<Arc<Connection>> {
-        let mut all: Vec<_> = self.connections.values().flatten().cloned().collect();
-        all.sort_by(|a, b| a.name.cmp(&b.name));
-        all
-    }
-
-    pub(crate) fn destination(&self, name: &str) -> Option<&Destination> {
-        self.destinations.get(name)
-    }
-
-    pub(crate) fn destinations(&self) -> Vec<Destination> {
-        self.destinations.values().cloned().collect()
-    }
-
-    /// The rules, as BUS/RULE, whose targets refer to a destination.
-    pub(crate) fn rules_using(&self, destination: &str) -> Vec<String> {
-        let rules = self.buses.values().flat_map(|entry| entry.rules.values());
-        let rules = rules.filter(|compiled| compiled.refers_to(destination));
-        rules.map(|compiled| format!("{}/{}", compiled.rule.bus, compiled.rule.name)).collect()
     }
 
     pub(crate) fn replay(&self, bus: &str, name: &str) -> Option<&Replay> {
@@ -533,7 +485,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::plan::keys::key;
+    use definitions::keys::key;
 
     fn plan(rules: &[Value]) -> Plan {
         let mut plan = Plan::new(connector::CONNECTORS);
@@ -635,7 +587,6 @@ mod tests {
             url(&plan.change("destination/crm", Some(crm("http://b/").into()))),
             [Some("http://b/".to_owned())]
         );
-        assert_eq!(plan.rules_using("crm"), ["default/one"]);
         assert_eq!(url(&plan.change("destination/crm", None)), [None::<String>]);
     }
 

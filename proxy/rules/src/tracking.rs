@@ -67,11 +67,6 @@ impl From<&HistoryEntry> for Attempt {
 }
 
 impl Bridge {
-    /// The names of all buses.
-    pub fn bus_names(&self) -> Vec<String> {
-        self.configuration.plan().buses().into_iter().map(|bus| bus.name).collect()
-    }
-
     /// Traces a message through the rules of `bus`. `record` is stored on `broker` in the bus's topic, and borrows from `body`.
     pub async fn trace_rules(
         &self,

@@ -14,18 +14,19 @@ use backend::cluster::Cluster;
 use backend::own_master::OwnMaster;
 use broker_core::broker::Broker;
 use broker_state::config::Config;
-use catalog_api::CatalogExtension;
+use catalog_api::DeclaredFormats;
+use definitions::Definitions;
 use parking_lot::Mutex;
 use protocol::body::history::ProxyUpdate;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
+use registry_api::Subjects;
 use remoting::audit::PendingChanges;
 use remoting::outbox::ReplyTo;
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
-use rules::{Bridge, Vault};
 
 use crate::kafka_host::{Host, Process};
 
@@ -97,8 +98,10 @@ impl Running {
         let cluster = cluster.named(&config.cluster).with_tls(tls).with_auth(&settings.access)?;
         let backend = Arc::new(Backend::Cluster(Arc::new(cluster.with_own_master(own_master))));
 
-        let bridge = schema_registry(&backend, config, end.clone());
-        let schemas = bridge.clone().follow_schemas();
+        let formats = Box::<DeclaredFormats>::default();
+        let definitions = Arc::new(Definitions::of_schemas(backend.clone(), formats));
+        let schemas = definitions.clone().run(end.clone());
+        let subjects = Arc::new(Subjects::new(definitions, None));
         let changes = Arc::<PendingChanges>::default();
         let server = kafka::Server::new(
             kafka::Config {
@@ -109,7 +112,7 @@ impl Running {
                 is_in_broker: true,
                 changes: changes.clone(),
             },
-            Arc::new(Host { bridge: Some(bridge), process: Arc::new(OfBroker(role)) }),
+            Arc::new(Host { subjects: Some(subjects), process: Arc::new(OfBroker(role)) }),
             backend.clone(),
             admin,
         );
@@ -125,16 +128,6 @@ impl Running {
         });
         Ok(Self { settings, server, end })
     }
-}
-
-/// An event bridge that runs no rules and has no key for their secrets.
-fn schema_registry(backend: &Arc<Backend>, config: &Config, end: Shutdown) -> Arc<Bridge> {
-    let settings = rules::Settings {
-        body_bytes_max: config.message_bytes_max,
-        ..crate::config::Config::default().event_settings(None)
-    };
-    let formats: Box<dyn rules::Extension> = Box::<CatalogExtension>::default();
-    Bridge::new(backend.clone(), &config.address(), end, settings, Vault::default(), vec![formats])
 }
 
 /// Passes the changes that clients have made to the history of this broker's group. It never returns.

@@ -25,13 +25,14 @@ pub(crate) mod server;
 mod sql;
 mod webhook;
 
+use ::events::rule::Bus;
 use anyhow::Result;
+use api_types::lists::BusList;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use apply::ApplyArgs;
 use change::Resource;
-use print::text;
 use rule::RuleArgs;
 use server::Server;
 
@@ -148,12 +149,10 @@ fn bus(args: BusArgs) -> Result<()> {
     match args.command {
         BusCommand::List => {
             let answer = server.get("/v1/buses?visible=true")?;
-            let row = |bus: &Value| {
-                let name = text(&bus["name"]);
-                let topic = bus["topic"].as_str().map_or_else(|| name.clone(), str::to_owned);
-                [name, topic, text(&bus["description"])]
-            };
-            named::table(server, ["BUS", "TOPIC", "DESCRIPTION"], &answer["buses"], row)
+            let BusList { buses } = server::read(&answer)?;
+            let row = |bus: &Bus| [&bus.name, bus.topic(), &bus.description].map(str::to_owned);
+            let rows = buses.iter().map(row).collect();
+            named::listing(server, ["BUS", "TOPIC", "DESCRIPTION"], &answer["buses"], rows)
         }
         BusCommand::Show { name } => {
             let mut bus = server.get(&format!("/v1/buses/{name}"))?;

@@ -18,7 +18,7 @@ const METHODS: [&str; 6] = ["get", "put", "post", "patch", "delete", "options"];
 /// Each table, with the prefixes of its paths after `/v1/`. The first match counts. The page places
 /// a table with `<!-- routes: NAME -->`.
 const TABLES: [(&str, &str); 17] = [
-    ("cluster", "overview findings history changes graph search console-links apply"),
+    ("cluster", "overview findings history changes graph search console-links apply dependents"),
     ("servers", "brokers nameservers controllers proxies clients level"),
     ("topics", "topics kafka-names"),
     ("groups", "groups"),

@@ -34,7 +34,11 @@ fn each_mode_writes_its_type_of_key() {
         redis.call("KEYS t:*") == "t:1" && letters.contains("absent, empty or null")
     });
     assert!(cluster.ok("flow test --stored templates", "").contains("would be refused: key"));
-    cluster.fails("connector connection delete redis --yes", "", &["uses the connection `redis`"]);
+    cluster.fails(
+        "connector connection delete redis --yes",
+        "",
+        &["the connection `redis` is in use by the flow"],
+    );
     let changes = [
         r#"{"op":"r","after":{"id":1,"n":"a","old":"x"}}"#,
         r#"{"op":"c","after":{"id":2,"n":"b"}}"#,

@@ -42,7 +42,7 @@ fn archives_without_a_pattern_raise_the_retention_of_their_bus_and_restore_it() 
     let said = printed(&site.shell.run("event archive delete month --yes", ""));
     assert!(said.contains("the bus `shop` keeps its events for 100 hours"), "{said}");
     assert_eq!(reserve_time(&site, "shop"), "100");
-    site.shell.fails("event bus delete shop --yes", "", &["has 1 archive:"]);
+    site.shell.fails("event bus delete shop --yes", "", &["is in use by the archive"]);
     site.shell.ok("event archive create short -b shop --days 1", "");
     site.shell.fails(
         "event archive create short -b shop --days 3",

@@ -60,7 +60,7 @@ const CASES: [(&str, &str, &str, &str); 9] = [
     ),
 ];
 
-fn start(settings: &[(&str, &str)]) -> ((Standalone, TempDir), Shell) {
+pub(super) fn start(settings: &[(&str, &str)]) -> ((Standalone, TempDir), Shell) {
     let (server, mut shell) = shell::start(settings);
     if !settings.is_empty() {
         shell = shell.signed_in("boss", "open-sesame");
@@ -69,7 +69,7 @@ fn start(settings: &[(&str, &str)]) -> ((Standalone, TempDir), Shell) {
     (server, shell)
 }
 
-fn start_with_users() -> ((Standalone, TempDir), Shell) {
+pub(super) fn start_with_users() -> ((Standalone, TempDir), Shell) {
     let first = r#"{"username":"boss","password":"open-sesame"}"#;
     start(&[("auth.enabled", "true"), ("initAuthenticationUser", first)])
 }
@@ -81,7 +81,7 @@ fn example() -> &'static str {
 }
 
 /// Whether a list of the export has an entry. The name of a rule or a schema is `BUS/NAME`.
-fn has(shell: &Shell, list: &str, name: &str) -> bool {
+pub(super) fn has(shell: &Shell, list: &str, name: &str) -> bool {
     let (bus, name) = name.split_once('/').map_or((None, name), |(bus, name)| (Some(bus), name));
     let key = if list == "schemas" { "type" } else { "name" };
 

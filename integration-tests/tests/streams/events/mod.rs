@@ -9,6 +9,7 @@ mod command_line;
 mod completion;
 mod conventions;
 mod deliveries;
+mod dependents;
 mod edits;
 mod expressions;
 mod faults;

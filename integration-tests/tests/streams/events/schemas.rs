@@ -195,7 +195,7 @@ fn a_user_begins_with_one_command() {
     let (_, said) = run(&["schema", "list", "--bus", "other"]);
     assert!(said.contains("a/b c") && said.contains("reject"), "{said}");
     let (done, said) = run(&["event", "bus", "delete", "other", "--yes"]);
-    assert!(!done && said.contains("has 1 schema:"), "{said}");
+    assert!(!done && said.contains("is in use by the schema"), "{said}");
     assert!(run(&["schema", "delete", "a/b c", "--bus", "other", "--yes"]).0);
     assert!(run(&["event", "bus", "delete", "other", "--yes"]).0);
 }

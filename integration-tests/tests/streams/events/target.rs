@@ -193,6 +193,10 @@ fn serve(stream: impl Read + Write, got: &Mutex<Vec<Got>>, mode: &AtomicU8) {
             FAILS => "503 Service Unavailable",
             REFUSES => "422 Unprocessable Entity",
             _ => {
+                // The tests of the command line use a target in the place of a proxy.
+                if one.path.ends_with("/v1/buses?visible=true") {
+                    said = json!({"buses": []}).to_string();
+                }
                 got.lock().unwrap().push(one);
                 "200 OK"
             }

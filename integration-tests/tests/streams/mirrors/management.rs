@@ -114,7 +114,7 @@ fn a_mirror_keeps_its_connection_and_follows_the_policies() {
     b.ok("mirror test -f -", &file.to_string());
     assert!(!b.ok("topic list", "").contains("MIRROR_"));
     assert!(b.ok("topic list --all", "").contains("MIRROR_STATE_"));
-    b.fails("connector connection delete a --yes", "", &["the mirror `m` uses"]);
+    b.fails("connector connection delete a --yes", "", &["is in use by the mirror `m`"]);
     b.ok("apply -f - --prune --yes", "connections: []");
     b.ok("connector connection show a", "");
 

@@ -23,13 +23,19 @@ use ::rules::Bridge;
 use api::Permission::{AnyUser, On};
 use api::{Context, Kind, PUBLISH, READ, Routes, SUBSCRIBE, Table, UPDATE};
 use flow_api::Flows;
+use registry_api::Subjects;
 
 use crate::messages::state::{State, message_permission};
 use crate::messages::types::messages::NewMessage;
 
 /// The routes of this module. Without the event bridge, traces and lists of dead letters cover only consumer groups.
-pub fn routes(context: &Context, bridge: Option<Arc<Bridge>>, flows: Option<Arc<Flows>>) -> Table {
-    let state = Arc::new(State::new(context.clone(), bridge, flows));
+pub fn routes(
+    context: &Context,
+    subjects: Option<Arc<Subjects>>,
+    bridge: Option<Arc<Bridge>>,
+    flows: Option<Arc<Flows>>,
+) -> Table {
+    let state = Arc::new(State::new(context.clone(), subjects, bridge, flows));
     message_routes(state.clone()).merge(dead_letter_routes(state)).merge(pending::routes(context))
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct FormatQuery {
 }
 
 pub(crate) async fn list(catalogs: Arc<Catalogs>, call: Call) -> Result<Json<DeclaredFormats>> {
-    let mut items = declared(catalogs.current_store().await?);
+    let mut items = declared(&catalogs.current_store().await?.definitions);
     items.retain(|it| Access(&call.caller).may_read(&it.channel));
     Ok(Json(DeclaredFormats { items }))
 }
@@ -39,7 +39,11 @@ pub(crate) async fn list(catalogs: Arc<Catalogs>, call: Call) -> Result<Json<Dec
 /// The declaration that a bus has from its topic, until it gets its own.
 fn inherited<D: Declaration>(store: &Store, of: &FormatQuery) -> Option<D> {
     let Channel::Bus(bus) = &of.channel else { return None };
-    store::declaration(store, &Channel::Topic(store.bridge.bus_topic(bus)?), of.name.as_deref())
+    store::declaration(
+        store,
+        &Channel::Topic(store.definitions.bus_topic(bus)?),
+        of.name.as_deref(),
+    )
 }
 
 /// The declaration that applies to a type or a channel, with the revision that a change must name.

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration as _, TypeDeclaration};
+use definitions::{Definitions, FormatSource, Snapshot};
 use events::event::Event;
 use formats::{Format, FormatKind};
 use parking_lot::{Mutex, RwLock};
 use registry::{Decoded, Formats, TopicFormats};
-use rules::{Bridge, Snapshot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::store::{self, Store};
+use crate::store;
 
 /// The format of a type, or of all types of a channel that have none of their own.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -27,10 +27,10 @@ pub(crate) struct DeclaredFormat {
     pub(crate) format: Format,
 }
 
-pub(crate) fn declared(store: &Store) -> Vec<DeclaredFormat> {
+pub(crate) fn declared(definitions: &Arc<Definitions>) -> Vec<DeclaredFormat> {
     // Most declarations have no format, and need not be parsed.
     let records = |kind: &str| {
-        let all = store.watch();
+        let all = store::records(definitions).watch();
         let keys = format!("{kind}/")..format!("{kind}0");
         let all = Vec::from_iter(all.borrow().range(keys).map(|it| it.1.clone()));
         all.into_iter().filter(|it| {
@@ -59,35 +59,36 @@ pub(crate) fn record_of(channel: &Channel, name: Option<&str>) -> (&'static str,
 }
 
 /// The first bus of each topic that has one.
-fn buses_by_topic(bridge: &Bridge) -> HashMap<String, String> {
-    bridge.all_buses().into_iter().rev().map(|it| (it.topic().to_owned(), it.name)).collect()
+fn buses_by_topic(definitions: &Definitions) -> HashMap<String, String> {
+    definitions.buses().into_iter().rev().map(|it| (it.topic().to_owned(), it.name)).collect()
 }
 
 /// The declared formats, except those of a topic whose bus has a declaration in their place.
-pub(crate) fn in_effect(store: &Store) -> Vec<DeclaredFormat> {
-    let buses = buses_by_topic(&store.bridge);
-    let mut all = declared(store);
+pub(crate) fn in_effect(definitions: &Arc<Definitions>) -> Vec<DeclaredFormat> {
+    let buses = buses_by_topic(definitions);
+    let records = store::records(definitions);
+    let mut all = declared(definitions);
     all.retain(|it| {
         let Channel::Topic(topic) = &it.channel else { return true };
         let of_bus =
             buses.get(topic).map(|bus| record_of(&Channel::Bus(bus.clone()), it.name.as_deref()));
-        of_bus.is_none_or(|(kind, key)| store.record(kind, &key).is_none())
+        of_bus.is_none_or(|(kind, key)| records.get(&store::key(kind, &key)).is_none())
     });
     all
 }
 
 /// The registry with the declared formats. Declarations are read again only after a change of the catalogue or the buses.
 #[derive(Debug, Default)]
-pub(crate) struct Index {
+pub struct DeclaredFormats {
     /// With the count of configuration changes at which they were read.
     formats: RwLock<(Option<u64>, Arc<Formats>)>,
     /// The catalogue's records and the number of buses, as last read. The lock lets one thread do the work after a change.
     records: Mutex<Option<(watch::Receiver<Snapshot>, usize)>>,
 }
 
-impl Index {
-    pub(crate) fn current(&self, bridge: &Arc<Bridge>) -> Arc<Formats> {
-        let changes = Some(bridge.configuration_changes());
+impl FormatSource for DeclaredFormats {
+    fn formats(&self, definitions: &Arc<Definitions>) -> Arc<Formats> {
+        let changes = Some(definitions.change_count());
         let known = self.formats.read().clone();
         if known.0 >= changes {
             return known.1;
@@ -97,27 +98,27 @@ impl Index {
         if known.0 >= changes {
             return known.1;
         }
-        // Reading the buses waits until the counted changes are applied.
-        let buses = buses_by_topic(bridge);
-        let count = bridge.all_buses().len();
-        let store = Store::new(bridge);
+        let buses = buses_by_topic(definitions);
+        let count = definitions.buses().len();
         let is_same = seen
-            .replace((store.watch(), count))
+            .replace((store::records(definitions).watch(), count))
             .is_some_and(|it| it.1 == count && it.0.has_changed().is_ok_and(|it| !it));
         let formats = Arc::new(
-            known.1.renewed(bridge.registry(), &buses).filter(|_| is_same).unwrap_or_else(|| {
-                let mut formats = Formats::new(bridge.registry(), buses);
-                for DeclaredFormat { channel, name, format } in in_effect(&store) {
-                    let topic = match channel {
-                        Channel::Bus(bus) => bridge.bus_topic(&bus),
-                        Channel::Topic(topic) => Some(topic),
-                    };
-                    if let Some(topic) = topic {
-                        formats.insert(&topic, name.as_deref(), format, &known.1);
+            known.1.renewed(definitions.registry(), &buses).filter(|_| is_same).unwrap_or_else(
+                || {
+                    let mut formats = Formats::new(definitions.registry(), buses);
+                    for DeclaredFormat { channel, name, format } in in_effect(definitions) {
+                        let topic = match channel {
+                            Channel::Bus(bus) => definitions.bus_topic(&bus),
+                            Channel::Topic(topic) => Some(topic),
+                        };
+                        if let Some(topic) = topic {
+                            formats.insert(&topic, name.as_deref(), format, &known.1);
+                        }
                     }
-                }
-                formats
-            }),
+                    formats
+                },
+            ),
         );
         *self.formats.write() = (changes, formats.clone());
         formats

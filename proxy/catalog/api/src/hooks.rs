@@ -1,9 +1,10 @@
-//! The parts that the catalogue adds to routes of the event bridge: manifests, formats, and warnings about loops.
+//! The parts that the catalogue adds to routes of the event bridge: manifests, and warnings about loops.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use api::{Caller, Change, List, Manifest, Plan, Resource, Result};
+use api::{Caller, List, Manifest, Plan, Resource, Result};
+use api_types::apply::Change;
 use catalog::consumer::Consumer;
 use catalog::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration};
 use catalog::loops::{self, Loop, Step};
@@ -11,12 +12,11 @@ use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
 use events::rule::{Bus, Rule};
 use events::schema::precision_warning;
-use registry::Formats;
+use registry_api::Subjects;
 use rules::{Bridge, Extension};
 use schemars::JsonSchema;
 
 use crate::access::Access;
-use crate::decoding::Index;
 use crate::inputs;
 use crate::save::{self, Saved};
 use crate::state::Catalogs;
@@ -68,15 +68,11 @@ async fn apply(catalogs: Arc<Catalogs>, manifest: Arc<Manifest>, dry_run: bool) 
     Ok(Plan { changes: saved.into_iter().map(change).collect(), warnings, ..Plan::default() })
 }
 
-/// Gives the event bridge the declared formats, and a warning for each loop that a rule closes.
-#[derive(Debug, Default)]
-pub struct CatalogExtension(Index);
+/// Gives the event bridge a warning for each loop that a rule closes.
+#[derive(Debug)]
+pub struct CatalogExtension(pub Arc<Subjects>);
 
 impl Extension for CatalogExtension {
-    fn formats(&self, bridge: &Arc<Bridge>) -> Option<Arc<Formats>> {
-        Some(self.0.current(bridge))
-    }
-
     fn rule_warnings(
         &self,
         bridge: &Arc<Bridge>,
@@ -89,7 +85,8 @@ impl Extension for CatalogExtension {
         }
         let saved: HashSet<(&str, &str)> =
             rules.iter().map(|it| (it.bus.as_str(), it.name.as_str())).collect();
-        let catalog = Catalog::assemble(reachable(&Store::new(bridge), rules, &saved, buses));
+        let catalog =
+            Catalog::assemble(reachable(&Store::new(&self.0, bridge), rules, &saved, buses));
         let is_visible = |access: Access<'_>, step: &Step| {
             let mut consumers = catalog.channels[&step.channel].consumers.iter();
             let consumer = consumers.find(|it| it.kind == step.kind && it.name == step.consumer);
@@ -127,7 +124,7 @@ fn reachable(
     saved: &HashSet<(&str, &str)>,
     new_buses: &[Bus],
 ) -> Inputs {
-    let mut buses = store.bridge.all_buses();
+    let mut buses = store.definitions.buses();
     let new_buses = Vec::from_iter(
         new_buses.iter().filter(|it| buses.iter().all(|known| known.name != it.name)).cloned(),
     );

@@ -10,12 +10,13 @@ use catalog::impact::SchemaChange;
 use catalog::view::{ChannelEntry, TypeEntry};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel};
+use definitions::Records;
 use events::schema::{Checker, Compatibility, Fault};
 use formats::{FILES_MAX, FormatKind};
 use json::Exact;
 use registry::name::{self, Owner, Place};
 use registry::{Document, Formats, Operation, Reference, Registry, Subject, check_next};
-use rules::{Bridge, refused, require_subject};
+use registry_api::{refused, require_subject};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -24,6 +25,7 @@ use crate::access::Access;
 use crate::reader::{self, Stored};
 use crate::schemas;
 use crate::state::{Catalogs, blocking};
+use crate::store::Store;
 use crate::types::CONSUMERS_MAX;
 
 const MESSAGES: usize = 10_000;
@@ -164,12 +166,12 @@ fn validate(checker: &Checker, messages: &[Stored], impact: &mut SchemaImpact) {
 
 /// Names the changed fields that each rule and flow uses.
 fn mark_broken(
-    bridge: &Bridge,
+    store: &Store,
     channel: &Channel,
     change: &SchemaChange<'_>,
     consumers: &mut [AffectedConsumer],
 ) {
-    let flows = bridge.records("flow");
+    let flows = Records::new(&store.definitions, "flow");
     let mut rules = HashMap::new();
     for it in consumers {
         if it.kind == ConsumerKind::Rule {
@@ -179,22 +181,24 @@ fn mark_broken(
             it.breaks = change.breaks(&serde_json::from_str::<Value>(text).unwrap_or_default());
         }
     }
-    bridge.visit_rules(channel.name(), |rule| {
+    store.bridge.visit_rules(channel.name(), |rule| {
         if let Some(breaks) = rules.remove(rule.name.as_str()) {
             *breaks = change.breaks(&json!(rule));
         }
     });
 }
 
-fn encoding_flows(bridge: &Bridge, subject: &str, access: Access<'_>) -> Vec<String> {
+fn encoding_flows(store: &Store, subject: &str, access: Access<'_>) -> Vec<String> {
     let encodes = |step: &Value| {
         step["encode"]["version"].is_null()
             && step["encode"]["subject"].as_str().is_some_and(|it| name::canonical(it) == subject)
     };
-    let flows = bridge.records("flow").under("").into_iter().filter_map(|(name, record)| {
-        let definition: Value = serde_json::from_str(record["definition"].as_str()?).ok()?;
-        definition["steps"].as_array()?.iter().any(encodes).then_some(name)
-    });
+    let flows = Records::new(&store.definitions, "flow").under("").into_iter().filter_map(
+        |(name, record)| {
+            let definition: Value = serde_json::from_str(record["definition"].as_str()?).ok()?;
+            definition["steps"].as_array()?.iter().any(encodes).then_some(name)
+        },
+    );
     flows.filter(|it| access.0.may(api::Kind::Flow, it, api::GET)).collect()
 }
 
@@ -344,7 +348,7 @@ pub(crate) async fn impact(
         }
     }
     if let Some(store) = &catalogs.store {
-        impact.encoding_flows = encoding_flows(&store.bridge, &subject.name, access);
+        impact.encoding_flows = encoding_flows(store, &subject.name, access);
     }
     blocking(move || {
         let old = schemas::newest(formats.registry(), &subject, message.as_deref());
@@ -353,7 +357,7 @@ pub(crate) async fn impact(
                 codec.json_schema(message.as_deref()).map(|it| it.rounded).unwrap_or_default();
             let change = SchemaChange::new(&old.schema, &new);
             if let Some((store, channel)) = catalogs.store.as_ref().zip(channel) {
-                mark_broken(&store.bridge, &channel, &change, &mut impact.consumers);
+                mark_broken(store, &channel, &change, &mut impact.consumers);
             }
             impact.changed_fields = change.fields.into_values().collect();
         }

@@ -9,6 +9,7 @@ use catalog::consumer::{Consumer, Flow, Selector};
 use catalog::declaration::Service;
 use catalog::mirrors::Mirror;
 use catalog::view::ArchiveEntry;
+use definitions::Records;
 use events::rule::Rule;
 use protocol::body::catalog::{ObservationsReply, ObservationsRequest, Observed};
 use protocol::reply::ReplyCode;
@@ -81,22 +82,22 @@ pub(crate) fn declared(store: &Store) -> Inputs {
     declarations.services.splice(0..0, sources);
     Inputs {
         declarations,
-        buses: store.bridge.all_buses(),
+        buses: store.definitions.buses(),
         unreadable: store::unreadable(store),
         ..Inputs::default()
     }
 }
 
 pub(crate) fn rule(store: &Store, rule: &Rule) -> (String, Consumer) {
-    let url = |name: &str| store.bridge.destination(name).map(|it| it.url);
+    let url = |name: &str| store.definitions.destination(name).ok().map(|it| it.url);
     (rule.bus.clone(), Consumer::of_rule(rule, &url))
 }
 
 pub(crate) fn flows(store: &Store) -> Vec<Flow> {
-    let records = store.bridge.records("flow").watch().borrow().clone();
+    let records = Records::new(&store.definitions, "flow").watch().borrow().clone();
     let flows = records.values().filter_map(|record| {
         let definition = serde_json::from_str(record["definition"].as_str()?).ok()?;
-        let url_of = |name: &str| store.bridge.destination(name).map(|it| it.url);
+        let url_of = |name: &str| store.definitions.destination(name).ok().map(|it| it.url);
         let flow = Flow::of(&definition, record["paused"] == true, &url_of);
         Some(flow.with_bus_topics(&record["busTopics"]))
     });
@@ -104,7 +105,7 @@ pub(crate) fn flows(store: &Store) -> Vec<Flow> {
 }
 
 fn mirrors(store: &Store) -> Vec<Mirror> {
-    let records = store.bridge.records("mirror").watch().borrow().clone();
+    let records = Records::new(&store.definitions, "mirror").watch().borrow().clone();
     records.values().filter_map(|record| Mirror::of(record)).collect()
 }
 

@@ -26,6 +26,7 @@ use api::Permission::{AnyUser, SuperUser};
 use api::{Routes, Table};
 use catalog::declaration::{Service, Team};
 
+pub use crate::decoding::DeclaredFormats;
 pub use crate::hooks::{CatalogExtension, resource};
 pub use crate::registration::register_formats;
 pub use crate::shapes::sample_periodically;

@@ -38,7 +38,7 @@ struct Registered {
 pub fn register_formats(catalogs: Arc<Catalogs>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let Some(store) = &catalogs.store else { return };
-        let mut records = store.watch();
+        let mut records = store::records(&store.definitions).watch();
         let following = async {
             while !update(store).await || records.changed().await.is_ok() {
                 tokio::time::sleep(PAUSE).await;
@@ -54,7 +54,7 @@ pub(crate) async fn update(store: &Store) -> bool {
     let _turn = store.registering.lock().await;
     let mut all = BTreeMap::from_iter(store.named(KIND).map(|(key, _)| (key, None)));
     all.extend(
-        in_effect(store)
+        in_effect(&store.definitions)
             .into_iter()
             .map(|it| (record_of(&it.channel, it.name.as_deref()).1, Some(it))),
     );
@@ -104,7 +104,7 @@ async fn update_one(store: &Store, key: &str, declared: Option<DeclaredFormat>) 
         format,
         versions: registrar.own,
     };
-    for _ in 0..rules::ATTEMPTS_MAX {
+    for _ in 0..definitions::ATTEMPTS_MAX {
         // Another proxy may have registered some of the versions.
         let (stored, revision) = read();
         for other in stored.iter().flat_map(|it| &it.versions) {
@@ -176,7 +176,7 @@ impl Registrar<'_> {
 
     /// Formats have no compatibility level, so they must pass that of a subject on which producers rely.
     async fn may_join(&self, name: &str, kind: FormatKind, definitions: Vec<Definition>) -> bool {
-        let registry = self.store.bridge.registry();
+        let registry = self.store.definitions.registry();
         let Some(subject) = registry.subject(name) else { return true };
         let is_shared = subject.enforce != Enforce::Off
             || subject.live().any(|it| !self.own.contains(&(name.to_owned(), it.version, it.id)));
@@ -184,7 +184,7 @@ impl Registrar<'_> {
             let registration =
                 Some(Registration { definition, id: None, version: None, is_checked: true });
             let operation = Operation { registration, ..Operation::save(Document::named(name)) };
-            if self.store.bridge.change_subject(operation, None, true).await.is_err() {
+            if self.store.subjects.change(operation, None, true).await.is_err() {
                 return false;
             }
         }
@@ -205,7 +205,7 @@ impl Registrar<'_> {
                 version,
                 is_checked: false,
             });
-            self.store.bridge.change_subject(
+            self.store.subjects.change(
                 Operation { registration, ..Operation::save(Document::named(subject)) },
                 None,
                 dry_run,
@@ -246,12 +246,13 @@ impl Registrar<'_> {
                 it.enforce == Enforce::Off && it.version(*number).is_some_and(|it| it.id == *id)
             };
             if self.used.contains(entry)
-                || !self.store.bridge.registry().subject(name).is_some_and(is_free)
+                || !self.store.definitions.registry().subject(name).is_some_and(is_free)
             {
                 continue;
             }
             let deletion = Operation::delete(name, Deletion::Soft(Some(*number)));
-            if let Err(error) = self.store.bridge.change_subject(deletion, None, false).await
+            if let Err(error) =
+                self.store.subjects.change(deletion, None, false).await.map_err(api::Error::from)
                 && error.status.is_server_error()
             {
                 return Err(error);

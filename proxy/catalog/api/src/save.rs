@@ -9,10 +9,11 @@ use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
 use catalog::viewer::Viewer as _;
+use definitions::{ATTEMPTS_MAX, dependents};
 use events::schema::{Saving, Schema};
 use json::Exact;
 use registry::{Deletion, Operation, Update};
-use rules::ATTEMPTS_MAX;
+use registry_api::SubjectError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -85,7 +86,7 @@ fn check_channels<D: Declaration>(
         .filter(|it| matches!(it, Channel::Topic(_)))
         .map(Channel::name)
         .collect();
-    match store.bridge.all_buses().iter().find(|it| topics.contains(it.topic())) {
+    match store.definitions.buses().iter().find(|it| topics.contains(it.topic())) {
         Some(bus) => Err(Error::invalid(format!(
             "`topic:{}` stores the events of a bus; write `bus:{}` instead",
             bus.topic(),
@@ -167,23 +168,23 @@ async fn save_schema(
         return Err(kept(SCHEMA, &key, &error));
     }
     let operation = Operation::save_json(schemas::subject_name(&channel, &saving.kind), &saving);
-    let views = |update: Result<Update>| -> Result<Change<Schema>> {
-        let update = update.map_err(|it| it.of("type", &key))?;
-        let registry = store.bridge.registry();
+    let views = |update: Result<Update, SubjectError>| -> Result<Change<Schema>> {
+        let update = update.map_err(|it| Error::from(it).of("type", &key))?;
+        let registry = store.definitions.registry();
         let before = update.before.as_ref().filter(|it| it.newest().is_some());
         Ok((
             before.map(|it| schemas::newest(&registry, it, None)),
             schemas::newest(&registry, &update.preview(), None),
         ))
     };
-    let (before, after) = views(store.bridge.change_subject(operation.clone(), None, true).await)?;
+    let (before, after) = views(store.subjects.change(operation.clone(), None, true).await)?;
     if after.versions.is_empty() {
         return Err(Error::invalid(format!("type `{key}`: `compatibility` needs a `schema`")));
     }
     if dry_run || is_same(&before, &after) {
         return Ok(Some((before, after)));
     }
-    views(store.bridge.change_subject(operation, None, false).await).map(Some)
+    views(store.subjects.change(operation, None, false).await).map(Some)
 }
 
 /// The reason why the stored subject of a tag cannot be read.
@@ -222,7 +223,7 @@ fn check_bus(store: &Store, given: &TypeDeclaration, new_buses: &[String]) -> Re
     match &given.channel {
         Channel::Bus(bus)
             if given.schema.is_some()
-                && store.bridge.bus_topic(bus).is_none()
+                && store.definitions.bus_topic(bus).is_none()
                 && !new_buses.contains(bus) =>
         {
             Err(Error::not_found(format!(
@@ -323,11 +324,10 @@ pub(crate) async fn delete_type(
         matches!(named.channel, Channel::Topic(_)) && store::schema(store, &named).is_some();
     let is_unreadable = schema_error(store, &named.key()).is_some();
     if has_schema {
-        let deletion = Operation::delete(
-            &schemas::subject_name(&named.channel, &named.name),
-            Deletion::Restart,
-        );
-        store.bridge.change_subject(deletion, None, call.dry_run).await?;
+        let subject = schemas::subject_name(&named.channel, &named.name);
+        dependents::require_none(&store.definitions, "subject", &subject, Some(&call.caller))?;
+        let deletion = Operation::delete(&subject, Deletion::Restart);
+        store.subjects.change(deletion, None, call.dry_run).await?;
     } else if is_unreadable && !call.dry_run {
         Box::pin(store.delete(SCHEMA, &named.key())).await?;
     }
@@ -422,7 +422,7 @@ fn or_inherited<D: Declaration>(
         };
         store::declaration(
             store,
-            &Channel::Topic(store.bridge.bus_topic(bus).or_else(listed)?),
+            &Channel::Topic(store.definitions.bus_topic(bus).or_else(listed)?),
             name,
         )
     };

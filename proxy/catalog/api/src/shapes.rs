@@ -233,7 +233,7 @@ async fn watches_types(catalogs: &Catalogs) -> Result<bool> {
         return Ok(true);
     }
     let (observed, _) = inputs::observations(catalogs.context.admin()?).await?;
-    let buses = store.map(|it| it.bridge.all_buses()).unwrap_or_default();
+    let buses = store.map(|it| it.definitions.buses()).unwrap_or_default();
     let formats = catalogs.formats();
     let is_watched = |it: Observed| {
         !it.sampled.is_empty()

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use api::{Context, Error, Missing, Result};
+use catalog::cache::Step;
 use catalog::{Catalog, Inputs};
 use parking_lot::Mutex;
+use registry_api::Subjects;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use rules::Bridge;
@@ -15,12 +17,6 @@ use tokio::sync::Semaphore;
 use crate::inputs::{self, ByBroker};
 use crate::store::Store;
 
-/// Observations of this age are used without asking the brokers.
-const FRESH: Duration = Duration::from_secs(1);
-/// A view that took longer to assemble is renewed in the background, while requests use the old one.
-const SLOW_ASSEMBLY: Duration = Duration::from_millis(100);
-/// The greatest age of the observations in an answer.
-const AGE_MAX: Duration = Duration::from_secs(20);
 /// The samples that are read at the same time.
 const READERS_MAX: usize = 2;
 
@@ -55,32 +51,6 @@ pub(crate) struct View {
     assembly: Duration,
 }
 
-/// What a request does with the cached view.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
-    Serve,
-    ServeAndRenew,
-    /// Assemble a view from the cached observations.
-    Assemble,
-    AskBrokers,
-}
-
-impl Step {
-    /// `age` is that of the observations. `is_current` means that the configuration has not changed.
-    fn of(age: Duration, assembly: Duration, is_current: bool) -> Self {
-        let age_max = if assembly > SLOW_ASSEMBLY { AGE_MAX } else { FRESH };
-        if age >= age_max {
-            Self::AskBrokers
-        } else if !is_current {
-            Self::Assemble
-        } else if age > FRESH.max(assembly * 4) {
-            Self::ServeAndRenew
-        } else {
-            Self::Serve
-        }
-    }
-}
-
 /// Runs work that can take longer than a request may block its thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
@@ -90,11 +60,11 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 impl Catalogs {
-    pub fn new(context: &Context, bridge: Option<&Arc<Bridge>>) -> Self {
+    pub fn new(context: &Context, events: Option<(&Arc<Subjects>, &Arc<Bridge>)>) -> Self {
         let (view, building, changes) = Default::default();
         Self {
             context: context.clone(),
-            store: bridge.map(Store::new),
+            store: events.map(|(subjects, bridge)| Store::new(subjects, bridge)),
             readers: Semaphore::new(READERS_MAX),
 
             view,
@@ -105,7 +75,7 @@ impl Catalogs {
 
     /// The declared Protobuf and Avro formats.
     pub(crate) fn formats(&self) -> Arc<registry::Formats> {
-        self.store.as_ref().map(|it| it.bridge.known_formats()).unwrap_or_default()
+        self.store.as_ref().map(|it| it.definitions.formats()).unwrap_or_default()
     }
 
     /// The store, with all changes that any proxy has acknowledged.
@@ -113,7 +83,7 @@ impl Catalogs {
         let off =
             || Error::unsupported("declarations need the event bridge, which is off in this proxy");
         let store = self.store.as_ref().ok_or_else(off)?;
-        store.bridge.catch_up().await;
+        store.definitions.catch_up().await;
         Ok(store)
     }
 
@@ -130,7 +100,7 @@ impl Catalogs {
     /// A view that has all changes of the configuration that any proxy has acknowledged.
     pub(crate) async fn view(self: &Arc<Self>) -> Result<Arc<View>> {
         if let Some(store) = &self.store {
-            store.bridge.catch_up().await;
+            store.definitions.catch_up().await;
         }
         let version = self.version();
         let changes = self.changes.load(Ordering::Relaxed);
@@ -159,7 +129,7 @@ impl Catalogs {
     }
 
     fn version(&self) -> u64 {
-        self.store.as_ref().map_or(0, |it| it.bridge.configuration_changes())
+        self.store.as_ref().map_or(0, |it| it.definitions.change_count())
     }
 
     /// Uses the observations of `old`, or else asks the brokers.
@@ -197,27 +167,5 @@ impl Catalogs {
             Ok(view)
         })
         .await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_change_of_the_configuration_keeps_the_observations_until_they_expire() {
-        for (age_ms, assembly_ms, is_current, expected) in [
-            (900, 1, true, Step::Serve),
-            (900, 1, false, Step::Assemble),
-            (1000, 1, true, Step::AskBrokers),
-            (1000, 1, false, Step::AskBrokers),
-            (1900, 500, true, Step::Serve),
-            (2100, 500, true, Step::ServeAndRenew),
-            (19_000, 500, false, Step::Assemble),
-            (20_000, 500, false, Step::AskBrokers),
-        ] {
-            let [age, assembly] = [age_ms, assembly_ms].map(Duration::from_millis);
-            assert_eq!(Step::of(age, assembly, is_current), expected, "{age:?} {assembly:?}");
-        }
     }
 }

@@ -7,14 +7,16 @@ use catalog::Channel;
 use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
+use definitions::{Definitions, Records, Versioned};
 use events::schema::Schema;
 use formats::FormatKind;
 use json::Exact;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use rules::{Bridge, Records, Snapshot, Versioned};
+use registry_api::Subjects;
+use rules::Bridge;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 
 use crate::schemas;
 
@@ -25,15 +27,19 @@ pub(crate) const SCHEMA: &str = "schema";
 #[derive(Debug)]
 pub(crate) struct Store {
     records: Records,
+    pub(crate) definitions: Arc<Definitions>,
+    pub(crate) subjects: Arc<Subjects>,
     pub(crate) bridge: Arc<Bridge>,
     /// One task at a time registers formats.
     pub(crate) registering: Mutex<()>,
 }
 
 impl Store {
-    pub(crate) fn new(bridge: &Arc<Bridge>) -> Self {
+    pub(crate) fn new(subjects: &Arc<Subjects>, bridge: &Arc<Bridge>) -> Self {
         Self {
-            records: bridge.records("catalog"),
+            records: records(&subjects.definitions),
+            definitions: subjects.definitions.clone(),
+            subjects: subjects.clone(),
             bridge: bridge.clone(),
             registering: Mutex::default(),
         }
@@ -45,11 +51,6 @@ impl Store {
         all.map(|(name, record)| {
             (percent_decode_str(&name).decode_utf8_lossy().into_owned(), record)
         })
-    }
-
-    /// All records, by keys that begin with their kinds.
-    pub(crate) fn watch(&self) -> watch::Receiver<Snapshot> {
-        self.records.watch()
     }
 
     pub(crate) fn count(&self, kind: &str) -> usize {
@@ -83,8 +84,13 @@ impl Store {
     }
 }
 
+/// All records of the catalogue, by keys that begin with their kinds.
+pub(crate) fn records(definitions: &Arc<Definitions>) -> Records {
+    Records::new(definitions, "catalog")
+}
+
 /// The name is percent-encoded, because a type may contain any character.
-fn key(kind: &str, name: &str) -> String {
+pub(crate) fn key(kind: &str, name: &str) -> String {
     format!("{kind}/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
 }
 
@@ -157,7 +163,7 @@ pub(crate) fn declarations(store: &Store) -> Declarations {
 
 /// The JSON Schema that is part of a declaration. A subject with another format or with references is not.
 pub(crate) fn schema(store: &Store, of: &TypeDeclaration) -> Option<Schema> {
-    let registry = store.bridge.registry();
+    let registry = store.definitions.registry();
     let subject = schemas::own(&registry, &of.channel, &of.name)?;
     let definition = &registry.schema_of(subject.newest()?).ok()?.definition;
     (definition.format == FormatKind::Json && definition.references.is_empty())

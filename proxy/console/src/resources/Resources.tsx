@@ -5,7 +5,7 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { isTaken } from "../editor/current";
 import { DraftForm, useDraft } from "../editor/draft";
-import { exactAt } from "../editor/exact";
+import { exact, exactAt } from "../editor/exact";
 import { Choice, literally, Text } from "../editor/inputs";
 import { firstInvalid, items, type JsonObject, type Mistake, stringify, textOf } from "../editor/json";
 import { useBuses, VISIBLE } from "../editor/suggestions";
@@ -60,9 +60,9 @@ export interface Resource {
   example: string;
   /** Whether a saved item cannot be changed. */
   isFixed?: boolean;
-  /** Lists the rules and flows that use an item. */
-  users?: (item: Item, signal: AbortSignal) => Promise<string[]>;
-  /** Whether the side panel lists them too. */
+  /** The kind under which other definitions use an item. */
+  usedAs?: string;
+  /** Whether the side panel lists these definitions too. */
   showsUsers?: boolean;
   /** Says which data saving an item drops, or deleting it. */
   loss?: (method: "PUT" | "DELETE", item: JsonObject, signal: AbortSignal) => Promise<string>;
@@ -185,10 +185,18 @@ function StoredDialog({
   );
 }
 
+/** The names of the definitions that use an item, and whether there are further or hidden ones. */
+async function usersOf({ usedAs }: Resource, { name }: Item, signal: AbortSignal) {
+  const json = { delete: [{ kind: usedAs ?? "", name }] };
+  const [found] = (await exact("POST", "/v1/dependents", { json, signal })).inUse;
+  return { names: found?.dependents.map((user) => user.name) ?? [], more: found?.more ?? false };
+}
+
 function Users({ resource, item }: { resource: Resource; item: Item }) {
-  const { data, error } = useQuery(item.name, async (signal) => resource.users?.(item, signal), { refreshMs: 30_000 });
+  const { data, error } = useQuery(item.name, (signal) => usersOf(resource, item, signal), { refreshMs: 30_000 });
   if (!data) return error ? <ErrorNote error={error} /> : format.UNKNOWN;
-  return data.length ? <span translate={false}>{data.join(", ")}</span> : <span class="muted">{t.unused}</span>;
+  if (!data.names.length) return <span class="muted">{data.more ? t.usedByHidden : t.unused}</span>;
+  return <span translate={false}>{[...data.names, ...(data.more ? ["…"] : [])].join(", ")}</span>;
 }
 
 export function SaveDialog(props: {
@@ -261,16 +269,19 @@ export function BusChoice() {
 
 function DeleteDialog({ resource, item, onClose }: { resource: Resource; item: Item; onClose: () => void }) {
   const { route, path } = routeOf(resource, item);
-  const { users, loss } = resource;
-  const show = (names: string[]) => (names.length ? t.usedBy(names.length, names.slice(0, 20).join(", ")) : t.unused);
+  const { usedAs, loss } = resource;
+  const show = ({ names, more }: { names: string[]; more: boolean }) => {
+    if (!names.length) return more ? t.usedByHidden : t.unused;
+    return t.usedBy([...names, ...(more ? ["…"] : [])].join(", "));
+  };
   const load = async (signal: AbortSignal) =>
-    loss ? await loss("DELETE", item, signal) : show((await users?.(item, signal)) ?? []);
+    loss ? await loss("DELETE", item, signal) : show(await usersOf(resource, item, signal));
   return (
     <ActionDialog
       title={t.deleteTitle(item.name)}
       action={shared.delete}
       confirmName={item.name}
-      dryRun={(users || loss) && { key: path, load, show: (text: string) => text }}
+      dryRun={usedAs || loss ? { key: path, load, show: (text: string) => text } : undefined}
       basis={versionOf(item)}
       run={() => exactAt("DELETE", route, { path })}
       command={resource.deleteCommand(item)}

@@ -126,7 +126,7 @@ export const buses: Resource = {
   saveCommand: (bus) => applyCommand("buses", bus),
   deleteCommand: (bus) => ferromq("event bus delete", [bus.name]),
   example: "ferromq event bus create shop",
-  users: async (bus, signal) => (await ofBuses<Rule>("rules", bus.name, signal)).map((rule) => rule.name),
+  usedAs: "bus",
   Actions: ({ item }) => {
     const [isOpen, setOpen] = useState(false);
     return (

@@ -3,17 +3,15 @@
 import { Globe, KeyRound } from "lucide-preact";
 import { ConnectionChoice } from "../editor/ConnectorForm";
 import { Scope, useValue } from "../editor/draft";
-import { applyCommand, exactAt } from "../editor/exact";
+import { applyCommand } from "../editor/exact";
 import { Choice, literally, More, Text } from "../editor/inputs";
-import { entries, get, isObject, items, type Json, type JsonObject, textOf } from "../editor/json";
+import { entries, get, type Json, type JsonObject, textOf } from "../editor/json";
 import { number, plain } from "../editor/notations";
 import { t as shared } from "../editor/texts";
-import { curl, Field, ferromq, format, param, Select, session } from "../kit";
-import { ofBuses } from "../rules/List";
-import type { Rule } from "../rules/model";
+import { curl, Field, ferromq, format, param, Select } from "../kit";
 import { t } from "../rules/texts";
 import { created, data } from "./buses";
-import type { Item, Resource } from "./Resources";
+import type { Resource } from "./Resources";
 
 const AUTH_FIELDS = {
   bearer: ["token"],
@@ -66,31 +64,6 @@ export function withoutSecrets(members: Json | undefined): JsonObject {
 
 const authType = (connection: Json | undefined) => textOf(get(connection, ["auth", "type"])) as AuthType;
 
-/** The rules, flows, mirrors and API destinations that have a member `key` with the name of an item. */
-async function usersOf(key: string, { name }: Item, signal: AbortSignal): Promise<string[]> {
-  const uses = (value: Json): boolean =>
-    isObject(value)
-      ? value[key] === name || entries(value).some(([, member]) => uses(member))
-      : items(value).some(uses);
-  const list = async (kind: string) =>
-    (
-      await exactAt<Record<string, Item[]>>("GET", `/v1/${kind}`, {
-        query: { visible: true, status: kind === "destinations" ? undefined : false },
-        signal,
-      })
-    )[kind] ?? [];
-  const all = await Promise.all([
-    ofBuses<Rule>("rules", "", signal),
-    session.value?.features.flows ? list("flows") : [],
-    session.value?.features.mirrors ? list("mirrors") : [],
-    list("destinations"),
-  ]);
-  return all
-    .flat()
-    .filter(uses)
-    .map((user) => user.name);
-}
-
 export const connections: Resource = {
   list: "connections",
   icon: KeyRound,
@@ -123,7 +96,7 @@ export const connections: Resource = {
   deleteCommand: (connection) => ferromq("connector connection delete", [connection.name]),
   example: `echo '{"type": "bearer", "token": "SECRET"}' | ferromq connector connection create crm`,
   showsUsers: true,
-  users: (connection, signal) => usersOf("connection", connection, signal),
+  usedAs: "connection",
 };
 
 function ConnectionForm({ isSaved }: { isSaved: boolean }) {
@@ -205,5 +178,5 @@ export const destinations: Resource = {
   deleteCommand: ({ name }) => curl("DELETE", "/v1/destinations/{name}", { path: { name } }),
   example: `echo 'destinations: [{name: hook, url: "https://example.com/hook"}]' | ferromq apply -f -`,
   showsUsers: true,
-  users: (destination, signal) => usersOf("destination", destination, signal),
+  usedAs: "destination",
 };

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Error, Result};
+use definitions::{Records, Snapshot};
 use events::secrets::HasSecrets as _;
 use flow::Plan;
 use flow_runner::{Flow, Runner};
 use parking_lot::Mutex;
-use rules::{Records, Snapshot, Sources};
+use rules::Sources;
 use serde_json::Value;
 use tokio::sync::watch;
 use tracing::warn;

@@ -12,7 +12,7 @@ use crate::role;
 
 impl Host for Store {
     fn bus_topic(&self, bus: &str) -> Option<String> {
-        self.bridge.bus_topic(bus)
+        self.definitions.bus_topic(bus)
     }
 
     fn bus_message<'a>(
@@ -22,16 +22,16 @@ impl Host for Store {
     ) -> BoxFuture<'a, Result<BusMessage, SinkError>> {
         Box::pin(async move {
             let missing = || SinkError::retryable(format!("there is no bus `{bus}`"));
-            let topic = self.bridge.bus_topic(bus).ok_or_else(missing)?;
+            let topic = self.definitions.bus_topic(bus).ok_or_else(missing)?;
             let (key, entry) = self.bridge.bus_entry(bus, event)?;
             Ok(BusMessage { topic, key, entry })
         })
     }
 
     fn compile_target(&self, flow: &str, target: &Target) -> Result<CompiledTarget, String> {
-        let complete = |name: &str| match self.bridge.destination(name) {
-            Some(destination) => Ok(destination.complete(target)),
-            None => Err(format!("there is no API destination `{name}`")),
+        let complete = |name: &str| match self.definitions.destination(name) {
+            Ok(destination) => Ok(destination.complete(target)),
+            Err(error) => Err(error.message),
         };
         let completed = target.destination.as_deref().map(complete).transpose()?;
         compile_target(self.bridge.connectors(), flow, target, completed)
@@ -44,7 +44,7 @@ impl Host for Store {
 
     fn follows<'a>(&'a self, flow: &'a Flow) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            self.bridge.catch_up().await;
+            self.definitions.catch_up().await;
             let record = self.read(flow.plan.name()).ok().and_then(|slot| slot.record);
             let roles = record.map(|it| it.roles).unwrap_or_default();
             let sources = self.bridge.mirror_sources().borrow().clone();

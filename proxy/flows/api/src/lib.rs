@@ -1,4 +1,4 @@
-//! The stored definitions of flows and their HTTP API. [`Flows`] follows the configuration of the event bridge, compiles
+//! The stored definitions of flows and their HTTP API. [`Flows`] follows their records, compiles
 //! each flow, and passes the plans to the runner.
 
 mod catalog;
@@ -22,7 +22,7 @@ mod tracking;
 pub use flow::api::{DeadLetter, RedriveQuery};
 pub use flow_runner::Settlement;
 pub use metrics::METRICS;
-pub use resource::{FlowReferences, resource};
+pub use resource::{FLOWS, resource};
 pub use routes::routes;
 pub use service::Flows;
 pub use settings::{KEYS, Settings};

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use api::Result;
 use connector::SnapshotRequest;
+use definitions::{ATTEMPTS_MAX, Definitions, Records, Slot};
 use events::secrets::HasSecrets as _;
 use flow::{AddedField, Definition, Node, Plan};
 use flow_runner::{Identity, Skip};
-use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
+use rules::Bridge;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -106,10 +107,11 @@ impl Record {
     }
 }
 
-/// The stored flows, and the buses and API destinations that they refer to.
+/// The stored flows, the definitions that they refer to, and the event bridge with its sinks.
 #[derive(Debug, Clone)]
 pub(crate) struct Store {
     pub(crate) records: Records,
+    pub(crate) definitions: Arc<Definitions>,
     pub(crate) bridge: Arc<Bridge>,
 }
 

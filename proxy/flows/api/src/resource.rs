@@ -1,12 +1,14 @@
-//! Flows as a kind of resource: their list in manifests, and the connections that they refer to.
+//! Flows as a kind of resource: their list in manifests, and the objects that they refer to.
 
 use std::sync::Arc;
 
 use api::{List, Manifest, Plan, Resource, Result};
+use definitions::keys::key;
+use definitions::kind::{Kind, Outline, items};
+use definitions::{Adopter, Definitions};
 use futures_util::future::BoxFuture;
 use json::Exact;
-use rules::{Adopter, Bridge, Extension};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::control::save::{Options, Outcome};
 use crate::record::KIND;
@@ -50,27 +52,34 @@ impl Adopter for Flows {
     }
 }
 
-/// Tells the event bridge which connections flows use. Even a paused flow needs its connection, because deleting the
-/// flow removes its slots and positions from the other server.
-#[derive(Debug)]
-pub struct FlowReferences;
+/// Even a paused flow needs its connections, because deleting the flow removes its slots and positions from the other
+/// server.
+pub const FLOWS: Kind = Kind {
+    name: KIND,
+    list: Some("flows"),
+    refers_to: &["bus", "connection", "destination", "subject"],
+    stored,
+    outline,
+};
 
-impl Extension for FlowReferences {
-    fn user_of_connection(
-        &self,
-        bridge: &Bridge,
-        connection: &str,
-    ) -> Option<(&'static str, String)> {
-        let flows = bridge.records(KIND).watch().borrow().clone();
-        flows.into_iter().find(|(_, record)| uses(record, connection)).map(|(name, _)| (KIND, name))
-    }
+fn stored(definitions: &Definitions) -> Vec<Value> {
+    let definition = |(name, record): (String, Exact)| {
+        let text = record["definition"].as_str().unwrap_or_default();
+        let mut fields: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
+        fields.insert("name".to_owned(), name.into());
+        Value::Object(fields)
+    };
+    definitions.sealed_under(&key(KIND, &[])).into_iter().map(definition).collect()
 }
 
-fn uses(record: &Value, connection: &str) -> bool {
-    let definition = record["definition"].as_str().unwrap_or_default();
-    let flow: Value = serde_json::from_str(definition).unwrap_or_default();
-    let list = |key: &str| flow[key].as_array().into_iter().flatten();
-    let mut users =
-        list("steps").map(|step| &step["call"]).chain(list("targets")).chain([&flow["source"]]);
-    users.any(|it| it["connection"] == connection)
+fn outline(flow: &Value) -> Outline {
+    let mut outline = Outline::named(api::Kind::Flow, flow);
+    outline.add_endpoint(&flow["source"]);
+    for step in items(&flow["steps"]) {
+        outline.add_endpoint(&step["call"]);
+        outline.add_subject(&step["encode"]["subject"]);
+    }
+    items(&flow["targets"]).iter().for_each(|target| outline.add_endpoint(target));
+    outline.add_topics_and_groups(flow);
+    outline
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use definitions::{Definitions, Records};
 use flow_runner::Runner;
 use futures_util::future::BoxFuture;
 use remoting::process::Shutdown;
@@ -16,6 +17,7 @@ use crate::settings::Settings;
 /// The flows of one proxy.
 #[derive(Debug)]
 pub struct Flows {
+    pub(crate) definitions: Arc<Definitions>,
     pub(crate) bridge: Arc<Bridge>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) control: Control,
@@ -27,6 +29,7 @@ pub struct Flows {
 impl Flows {
     /// `body_bytes_max` is the size limit of a message body.
     pub fn new(
+        definitions: Arc<Definitions>,
         bridge: Arc<Bridge>,
         proxy_id: &str,
         shutdown: Shutdown,
@@ -41,7 +44,11 @@ impl Flows {
         let proxy_id = proxy_id.to_owned();
         let of_runner =
             flow_runner::Settings { proxy_id, threads, state_bytes_max, body_bytes_max };
-        let store = Store { records: bridge.records(KIND), bridge: bridge.clone() };
+        let store = Store {
+            records: Records::new(&definitions, KIND),
+            definitions: definitions.clone(),
+            bridge: bridge.clone(),
+        };
         let host = Arc::new(store.clone());
         let runner = Runner::new(bridge.sink_context(), host, of_runner, shutdown.clone());
         let compiler = Compiler::new(bridge.connectors(), bridge.sources(), allows_functions);
@@ -49,7 +56,7 @@ impl Flows {
         let sources = bridge.mirror_sources();
         let catalog = Arc::new(Catalog::new(compiler, runner.clone(), records, sources));
         let control = Control { store, catalog: catalog.clone(), runner: runner.clone() };
-        Arc::new(Self { bridge, catalog, control, runner, runs_tasks, shutdown })
+        Arc::new(Self { definitions, bridge, catalog, control, runner, runs_tasks, shutdown })
     }
 
     /// Runs this proxy's share of the flows until shutdown. While no flow exists, it only waits.
@@ -67,7 +74,7 @@ impl Flows {
 
     /// Loads every change that any proxy has acknowledged, because the last change may have gone to another proxy.
     pub async fn catch_up(&self) {
-        self.bridge.catch_up().await;
+        self.definitions.catch_up().await;
         self.catalog.refresh().await;
     }
 }

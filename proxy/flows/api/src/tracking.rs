@@ -42,7 +42,7 @@ impl Flows {
         let entries = self.catalog.entries();
         let plan = &entries.get(name)?.compiled.as_ref().ok()?.plan;
         let topic = |name: &String| match plan.source().kind {
-            SourceKind::Bus => self.bridge.bus_topic(name),
+            SourceKind::Bus => self.definitions.bus_topic(name),
             _ => Some(name.clone()),
         };
         let lookups = plan.lookup_topics().into_iter().map(|it| Some(it.stored().to_owned()));

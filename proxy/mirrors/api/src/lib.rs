@@ -1,4 +1,4 @@
-//! The stored definitions of mirrors and their HTTP API. [`Mirrors`] follows the configuration of the event bridge, and
+//! The stored definitions of mirrors and their HTTP API. [`Mirrors`] follows their records, and
 //! passes the mirrors to the runner.
 
 mod metrics;
@@ -10,6 +10,6 @@ mod save;
 mod service;
 
 pub use metrics::METRICS;
-pub use resource::{MirrorReferences, resource};
+pub use resource::{MIRRORS, resource};
 pub use routes::routes;
 pub use service::Mirrors;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use api::{Error, Result};
+use definitions::{ATTEMPTS_MAX, Adopter, Definitions, Records, Slot};
 use futures_util::future::BoxFuture;
 use json::Exact;
 use mirror::definition::Definition;
 use mirror::report::Phase;
 use mirror_runner::{Host, Identity, Mirror, Switch};
 use remoting::http::StatusCode;
-use rules::{ATTEMPTS_MAX, Adopter, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -69,7 +69,8 @@ impl Record {
 #[derive(Debug, Clone)]
 pub(crate) struct Store {
     pub(crate) records: Records,
-    pub(crate) bridge: Arc<Bridge>,
+    pub(crate) definitions: Arc<Definitions>,
+    pub(crate) rules: Arc<dyn Adopter>,
     pub(crate) flows: Arc<dyn Adopter>,
 }
 
@@ -121,7 +122,7 @@ impl Host for Store {
         record: Option<Exact>,
     ) -> BoxFuture<'a, Result<(), String>> {
         let adopter: &dyn Adopter =
-            if key.starts_with("flow/") { &*self.flows } else { &*self.bridge };
+            if key.starts_with("flow/") { &*self.flows } else { &*self.rules };
         Box::pin(async move { adopter.adopt(key, record).await.map_err(|it| it.message) })
     }
 

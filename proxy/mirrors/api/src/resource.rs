@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use api::{Change, List, Manifest, Plan, Resource, Result};
+use api::{List, Manifest, Plan, Resource, Result};
+use api_types::apply::Change;
+use definitions::Definitions;
+use definitions::kind::{Kind, Outline};
 use mirror::definition::Definition;
-use rules::{Bridge, Extension};
 use serde_json::{Value, json};
 
 use crate::parse;
@@ -42,22 +44,21 @@ async fn save(mirrors: Arc<Mirrors>, manifest: Arc<Manifest>) -> Result<()> {
     save::save(&mirrors.store, &mirrors.runner, &definitions, Options::default()).await.map(drop)
 }
 
-/// Tells the event bridge which connections mirrors use. Even a mirror that is paused or switched needs its
-/// connections, because deleting it removes its checkpoints from the other cluster.
-#[derive(Debug)]
-pub struct MirrorReferences;
+/// Even a mirror that is paused or switched needs its connections, because deleting it removes its checkpoints from the
+/// other cluster.
+pub const MIRRORS: Kind =
+    Kind { name: KIND, list: Some(LIST), refers_to: &["connection"], stored, outline };
 
-impl Extension for MirrorReferences {
-    fn user_of_connection(
-        &self,
-        bridge: &Bridge,
-        connection: &str,
-    ) -> Option<(&'static str, String)> {
-        let uses = |record: &Value| {
-            let sides = ["from", "to"].map(|side| &record["definition"][side]);
-            sides.iter().any(|it| it["connection"] == connection || it["certificate"] == connection)
-        };
-        let mirrors = bridge.records(KIND).watch().borrow().clone();
-        mirrors.into_iter().find(|(_, record)| uses(record)).map(|(name, _)| (KIND, name))
+fn stored(definitions: &Definitions) -> Vec<Value> {
+    definitions.sealed_values(KIND).iter().map(|record| record["definition"].clone()).collect()
+}
+
+fn outline(mirror: &Value) -> Outline {
+    let mut outline = Outline::named(api::Kind::Mirror, mirror);
+    for side in [&mirror["from"], &mirror["to"]] {
+        outline.add("connection", &side["connection"]);
+        outline.add("connection", &side["certificate"]);
     }
+    outline.add_topics_and_groups(mirror);
+    outline
 }

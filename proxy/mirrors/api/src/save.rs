@@ -61,7 +61,7 @@ pub(crate) async fn save(
 ) -> Result<Vec<Outcome>> {
     let active = active_afterwards(store, definitions)?;
     if let Some(feature) = definitions.iter().find_map(Definition::feature) {
-        let backend = store.bridge.sink_context().backend.clone();
+        let backend = store.definitions.backend.clone();
         let level = Box::pin(backend.level()).await?;
         level.require(feature).map_err(|too_low| Error::conflict(too_low.to_string()))?;
     }
@@ -124,8 +124,9 @@ async fn predict(
 ) -> Result<Outcome> {
     let name = &definition.name;
     let is_new = |connection: &str| options.new_connections.iter().any(|it| it == connection);
-    let missing =
-        definition.connections().filter(|it| !is_new(it) && !store.bridge.has_connection(it));
+    let missing = definition
+        .connections()
+        .filter(|it| !is_new(it) && store.definitions.connection(it).is_err());
     let waits = |it| format!("The mirror waits until the connection `{it}` is created.");
     let mut outcome = Outcome {
         name: name.clone(),

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use connector::Context;
+use definitions::{Adopter, Definitions, Records};
 use futures_util::future::BoxFuture;
 use mirror_runner::Runner;
 use remoting::process::Shutdown;
-use rules::{Adopter, Bridge};
 use tracing::warn;
 
 use crate::record::{KIND, Record, Store};
@@ -24,15 +25,21 @@ pub struct Mirrors {
 impl Mirrors {
     /// Without `runs_tasks`, the proxy serves the API but copies nothing.
     pub fn new(
-        bridge: Arc<Bridge>,
+        definitions: Arc<Definitions>,
+        context: Arc<Context>,
+        rules: Arc<dyn Adopter>,
         flows: Arc<impl Adopter + mirror_runner::Flows + 'static>,
         proxy_id: &str,
         shutdown: Shutdown,
         runs_tasks: bool,
     ) -> Arc<Self> {
         let settings = mirror_runner::Settings { proxy_id: proxy_id.to_owned() };
-        let context = bridge.sink_context();
-        let store = Store { records: bridge.records(KIND), bridge, flows: flows.clone() };
+        let store = Store {
+            records: Records::new(&definitions, KIND),
+            definitions,
+            rules,
+            flows: flows.clone(),
+        };
         let runner =
             Runner::new(context, Arc::new(store.clone()), flows, settings, shutdown.clone());
         // The first watcher takes a snapshot, which must not see a configuration that is only partly read.

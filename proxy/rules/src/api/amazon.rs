@@ -156,7 +156,7 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
             // Amazon reports success if the rule does not exist, but not if the bus does not exist.
             let bus = input.bus("EventBusName");
             let name = input.need("Name")?;
-            bridge.configuration.bus(bus)?;
+            bridge.definitions.bus(bus)?;
             match bridge.configuration.rule(bus, name) {
                 Ok(compiled) if !compiled.rule.targets.is_empty() => {
                     Err(Error::invalid("Rule can't be deleted since it has targets."))
@@ -314,19 +314,21 @@ async fn buses(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<V
     match operation {
         "ListEventBuses" => {
             let prefix = input.text("NamePrefix").unwrap_or_default();
-            let buses = bridge.configuration.plan().buses();
+            let buses = bridge.definitions.buses();
             let found = buses.iter().filter(|bus| bus.name.starts_with(prefix));
             page(input, "EventBuses", found.map(bus_out))
         }
-        "DescribeEventBus" => Ok(bus_out(&bridge.configuration.bus(input.bus("Name"))?)),
-        "DeleteEventBus" => match bridge.control.delete_bus(last(input.need("Name")?)).await {
-            // Amazon reports success when the resource to delete does not exist.
-            Ok(()) | Err(Error { status: StatusCode::NOT_FOUND, .. }) => Ok(json!({})),
-            Err(problem) => Err(problem),
-        },
+        "DescribeEventBus" => Ok(bus_out(&bridge.definitions.bus(input.bus("Name"))?)),
+        "DeleteEventBus" => {
+            match bridge.control.delete_bus(last(input.need("Name")?), None).await {
+                // Amazon reports success when the resource to delete does not exist.
+                Ok(()) | Err(Error { status: StatusCode::NOT_FOUND, .. }) => Ok(json!({})),
+                Err(problem) => Err(problem),
+            }
+        }
         _ => {
             let mut bus = if operation == "UpdateEventBus" {
-                bridge.configuration.bus(input.bus("Name"))?
+                bridge.definitions.bus(input.bus("Name"))?
             } else {
                 Bus { labels: tags::given(input)?, ..Bus::named(input.need("Name")?) }
             };
@@ -401,7 +403,7 @@ fn shown(rule: &Rule) -> Value {
 
 fn rules(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {
     let bus = input.bus("EventBusName");
-    bridge.configuration.bus(bus)?;
+    bridge.definitions.bus(bus)?;
     let rules = bridge.configuration.plan().rules(bus);
     if operation == "ListRules" {
         let prefix = input.text("NamePrefix").unwrap_or_default();

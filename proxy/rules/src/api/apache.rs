@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use api::Permission::SuperUser;
 use api::{Call, Error, Result};
+use definitions::IfExists;
 use events::pattern::{Dialect, PATTERN_BYTES_MAX, Pattern};
 use events::rule::{Bus, Order, Parameter, Rule, State, Target, check_name};
 use events::secrets::HasSecrets as _;
@@ -14,7 +15,6 @@ use serde_json::{Map, Value, json};
 
 use super::handler::Rows;
 use crate::bridge::Bridge;
-use crate::control::IfExists;
 use crate::control::waiting::IfWaiting;
 use failure::{Failure, WithCode as _};
 use input::{Input, page};
@@ -135,14 +135,14 @@ async fn serve(
 
 async fn serve_bus(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value, Failure> {
     if operation == "listEventBuses" {
-        let buses = bridge.configuration.plan().buses();
+        let buses = bridge.definitions.buses();
         let buses = buses
             .iter()
             .map(|bus| json!({"eventBusName": bus.name, "description": bus.description}));
         return Ok(page("eventBuses", buses.collect(), input));
     }
     let name = input.need("eventBusName").code("EventBusNameInvalid")?;
-    let known = bridge.configuration.bus(name).code("EventBusNotExist");
+    let known = bridge.definitions.bus(name).code("EventBusNotExist");
     if operation == "createEventBus" {
         let description = input.text("description").unwrap_or_default().to_owned();
         let bus = Bus { description, ..Bus::named(name) };
@@ -159,17 +159,9 @@ async fn serve_bus(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Resu
         return Ok(json!({"eventBusName": bus.name, "description": bus.description,
             "createTimestamp": bus.created_ms}));
     }
-    let rules = bridge.configuration.plan().rules(name).len();
-    for (count, kind, code) in [
-        (rules, "rules", "EventBusRuleNotEmptyForDelete"),
-        (sources::of_bus(bridge, name).len(), "event sources", "EventBusSourceNotEmptyForDelete"),
-    ] {
-        if count > 0 {
-            let message = format!("the bus `{name}` has {count} {kind}: delete them first");
-            return Err(Failure::new(code, message));
-        }
-    }
-    bridge.control.delete_bus(name).await?;
+    let codes =
+        [("rule", "EventBusRuleNotEmptyForDelete"), ("source", "EventBusSourceNotEmptyForDelete")];
+    bridge.control.delete_bus(name, None).await.code_if_used(&codes)?;
     Ok(json!({}))
 }
 
@@ -180,7 +172,7 @@ async fn serve_rule(
     input: &Input,
 ) -> Result<Value, Failure> {
     let bus = input.need("eventBusName")?;
-    bridge.configuration.bus(bus).code("EventBusNotExist")?;
+    bridge.definitions.bus(bus).code("EventBusNotExist")?;
     if operation == "listEventRules" {
         let rules = bridge.configuration.plan().rules(bus);
         let rules = rules.iter().map(|compiled| rule_out(&compiled.rule)).collect();

@@ -3,30 +3,24 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use api::{Error, List, Manifest, Plan, Resource, Result};
-use events::rule::{Bus, Connection, Destination, Rule};
+use api::{Error, Manifest, Plan, Resource, Result};
+use definitions::request::{self, entries, list};
+use definitions::{Diff, IfExists, connections};
+use events::rule::{Bus, Destination, Rule};
 use events::schema::{Saving, Schema, precision_warning};
 use events::secrets::HasSecrets as _;
 use events::webhook::Source;
 use futures_util::future::try_join_all;
-use registry::{Document, Merge, Operation};
-use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::handler;
 use crate::archives::changes;
 use crate::archives::definition::Archive;
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
-use crate::control::IfExists;
 use crate::control::references::References;
-use crate::control::subjects::{compiling, refused};
-use crate::control::trial::Trial;
 use crate::control::waiting::{self, IfWaiting};
 
 const BUSES: &str = "buses";
-const CONNECTIONS: &str = "connections";
 const DESTINATIONS: &str = "destinations";
 const SUBJECTS: &str = "subjects";
 const SCHEMAS: &str = "schemas";
@@ -42,9 +36,9 @@ const COUNTS_MAX: usize = 32;
 pub fn resources(bridge: &Arc<Bridge>) -> Vec<Resource> {
     let mut rows = vec![
         Resource::new(bridge, &[list::<Bus>(BUSES)], plan_buses, save_buses),
-        Resource::new(bridge, &[list::<Connection>(CONNECTIONS)], plan_connections, save_connections),
+        connections::resource(&bridge.definitions),
         Resource::new(bridge, &[list::<Destination>(DESTINATIONS)], plan_destinations, save_destinations),
-        Resource::new(bridge, &[List::of::<Document>(SUBJECTS)], plan_subjects, save_subjects),
+        registry_api::resource(&bridge.subjects),
         Resource::new(bridge, &[list::<Saving>(SCHEMAS)], plan_schemas, save_schemas),
         Resource::new(bridge, &[list::<Rule>(RULES)], plan_rules, save_rules),
         Resource::new(bridge, &[list::<Source>(WEBHOOKS)], plan_webhooks, save_webhooks),
@@ -58,14 +52,6 @@ pub fn resources(bridge: &Arc<Bridge>) -> Vec<Resource> {
     rows
 }
 
-fn list<T: DeserializeOwned + JsonSchema>(name: &'static str) -> List {
-    List { check: |entry| handler::parse_resource::<T>(entry).map(drop), ..List::of::<T>(name) }
-}
-
-fn entries<T: DeserializeOwned>(manifest: &Manifest, list: &str) -> Result<Vec<T>> {
-    manifest.entries(list).map(handler::parse).collect()
-}
-
 async fn plan_buses(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
     let mut plan = Plan::default();
     for bus in entries::<Bus>(&manifest, BUSES)? {
@@ -74,8 +60,8 @@ async fn plan_buses(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
             .check_default_topic(&bus)
             .await
             .map_err(|error| error.of("bus", &bus.name))?;
-        let trial = bridge.control.try_bus(&bus).map_err(|it| it.of("bus", &bus.name))?;
-        plan.changes.push(trial.change("bus", bus.name, Bus::clone));
+        let diff = bridge.control.try_bus(&bus).map_err(|it| it.of("bus", &bus.name))?;
+        plan.changes.push(diff.change("bus", bus.name, Bus::clone));
     }
     Ok(plan)
 }
@@ -87,33 +73,16 @@ async fn save_buses(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> 
     Ok(())
 }
 
-async fn plan_connections(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let mut plan = Plan::default();
-    for given in entries::<Connection>(&manifest, CONNECTIONS)? {
-        let trial =
-            bridge.control.try_connection(&given).map_err(|it| it.of("connection", &given.name))?;
-        plan.changes.push(trial.change("connection", given.name, Connection::shown));
-    }
-    Ok(plan)
-}
-
-async fn save_connections(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
-    for connection in entries(&manifest, CONNECTIONS)? {
-        bridge.control.save_connection(connection, IfExists::Replace).await?;
-    }
-    Ok(())
-}
-
 async fn plan_destinations(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
     let configuration = &bridge.configuration;
-    let connections = &entries(&manifest, CONNECTIONS)?;
+    let connections = &entries(&manifest, connections::LIST)?;
     let references = References { configuration, connections, destinations: &[] };
     let mut plan = Plan::default();
     for after in entries::<Destination>(&manifest, DESTINATIONS)? {
         let name = after.name.clone();
-        let trial = bridge.control.try_destination(after, &references);
-        let trial = trial.map_err(|it| it.of("destination", &name))?;
-        plan.changes.push(trial.change("destination", name, Destination::masked));
+        let diff = bridge.control.try_destination(after, &references);
+        let diff = diff.map_err(|it| it.of("destination", &name))?;
+        plan.changes.push(diff.change("destination", name, Destination::masked));
     }
     Ok(plan)
 }
@@ -125,57 +94,14 @@ async fn save_destinations(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Resu
     Ok(())
 }
 
-fn subject_operations(manifest: &Manifest) -> Result<Vec<Operation>> {
-    let read = |text| serde_json::from_slice(text).map_err(|it| Error::invalid(it.to_string()));
-    let mut documents: Vec<Document> =
-        manifest.entries(SUBJECTS).map(read).collect::<Result<_>>()?;
-    documents.iter_mut().for_each(|it| it.name = registry::name::canonical(&it.name));
-    Ok(Operation::import(documents, Merge::Add))
-}
-
-/// Each subject is planned on a copy of the registry that has the subjects before it, to which it may refer.
-async fn plan_subjects(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let operations = subject_operations(&manifest)?;
-    let stored = bridge.registry();
-    let planned = move || -> Result<Plan> {
-        let mut registry = Arc::unwrap_or_clone(stored);
-        let mut plan = Plan::default();
-        for operation in operations {
-            let name = &operation.document.name;
-            let failed = |it| refused(it).of("subject", name);
-            let update = operation.plan(&registry, 0).map_err(failed)?;
-            let before = update
-                .before
-                .as_ref()
-                .map(|it| Document::of(&registry, it))
-                .transpose()
-                .map_err(failed)?;
-            update.apply_to(&mut registry);
-            let trial =
-                Trial { before, after: Document::of(&registry, &update.after).map_err(failed)? };
-            plan.changes.push(trial.change("subject", name.clone(), Document::clone));
-            plan.warnings.extend(update.warnings);
-        }
-        Ok(plan)
-    };
-    compiling(move || Ok(planned())).await?
-}
-
-async fn save_subjects(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
-    for operation in subject_operations(&manifest)? {
-        bridge.change_subject(operation, None, false).await?;
-    }
-    Ok(())
-}
-
 async fn plan_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
     let schemas = entries::<Saving>(&manifest, SCHEMAS)?;
     let mut plan = Plan::default();
     let new_buses = HashSet::<String>::from_iter(manifest.names(BUSES));
     for schema @ Saving { bus, kind, .. } in &schemas {
-        let trial = bridge.control.try_schema(schema, new_buses.contains(bus));
-        let trial = trial.map_err(|it| it.of("schema", kind))?;
-        plan.changes.push(trial.change("schema", format!("{bus}/{kind}"), newest));
+        let diff = bridge.control.try_schema(schema, new_buses.contains(bus));
+        let diff = diff.map_err(|it| it.of("schema", kind))?;
+        plan.changes.push(diff.change("schema", format!("{bus}/{kind}"), newest));
         plan.warnings.extend(schema.schema.as_ref().and_then(|it| precision_warning(kind, it)));
     }
     let names = schemas.iter().map(|it| (it.bus.as_str(), it.kind.as_str()));
@@ -193,7 +119,7 @@ fn newest(schema: &Schema) -> Value {
 async fn save_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
     for schema in entries(&manifest, SCHEMAS)? {
         // An export names the level that a subject inherits. Applying it must not make that level the subject's own.
-        let Trial { before, after } = bridge.control.try_schema(&schema, false)?;
+        let Diff { before, after } = bridge.control.try_schema(&schema, false)?;
         if before.as_ref().map(newest) != Some(newest(&after)) {
             bridge.control.save_schema(&schema).await?;
         }
@@ -202,7 +128,7 @@ async fn save_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()
 }
 
 async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
-    let connections = &entries(&manifest, CONNECTIONS)?;
+    let connections = &entries(&manifest, connections::LIST)?;
     let destinations = &entries(&manifest, DESTINATIONS)?;
     let references = References { configuration: &bridge.configuration, connections, destinations };
     let rules = interpreted_rules(&bridge, &manifest)?;
@@ -211,10 +137,10 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
     let mut path = paths(&bridge, &manifest, "rule");
     let mut saved = Vec::new();
     for rule @ Rule { bus, name, .. } in &rules {
-        let trial = bridge.control.try_rule(rule, &references).map_err(|it| it.of("rule", name))?;
-        saved.extend(trial.before.is_some().then(|| trial.after.clone()));
+        let diff = bridge.control.try_rule(rule, &references).map_err(|it| it.of("rule", name))?;
+        saved.extend(diff.before.is_some().then(|| diff.after.clone()));
         plan.changes.push(
-            trial.change("rule", path(bus, name)?, |rule| bridge.configuration.as_written(rule)),
+            diff.change("rule", path(bus, name)?, |rule| bridge.configuration.as_written(rule)),
         );
     }
     for some in saved.chunks(COUNTS_MAX) {
@@ -225,7 +151,7 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
 
     let checks = bridge.control.warnings(references, &buses);
     for (rule, text) in rules.iter().zip(Vec::from_iter(manifest.entries(RULES))) {
-        let given = handler::parse(text)?;
+        let given = request::parse(text)?;
         plan.warnings.extend(checks.of_rule(rule, &given).await);
     }
     let mut reviewer = Reviewer::new(&bridge.buses);
@@ -257,8 +183,8 @@ async fn plan_webhooks(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<P
     let mut plan = Plan::default();
     let mut path = paths(&bridge, &manifest, "webhook");
     for source @ Source { bus, name, .. } in &entries(&manifest, WEBHOOKS)? {
-        let trial = bridge.control.try_webhook(source).map_err(|it| it.of("webhook", name))?;
-        plan.changes.push(trial.change("webhook", path(bus, name)?, Source::shown));
+        let diff = bridge.control.try_webhook(source).map_err(|it| it.of("webhook", name))?;
+        plan.changes.push(diff.change("webhook", path(bus, name)?, Source::shown));
     }
     Ok(plan)
 }
@@ -281,7 +207,7 @@ fn paths(
     let mut seen = HashSet::new();
     move |bus, name| {
         if !new_buses.contains(bus) {
-            bridge.configuration.bus(bus).map_err(|it| it.of(kind, name))?;
+            bridge.definitions.bus(bus).map_err(|it| it.of(kind, name))?;
         }
         let path = format!("{bus}/{name}");
         let twice =
@@ -302,8 +228,8 @@ async fn plan_archives(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<P
         }
         let new_bus = buses.iter().find(|bus| bus.name == archive.bus);
         let trying = changes::try_save(&bridge.buses, archive, new_bus).await;
-        let (trial, effect) = trying.map_err(|it| it.of("archive", name))?;
-        plan.changes.push(trial.change("archive", name.clone(), Archive::clone));
+        let (diff, effect) = trying.map_err(|it| it.of("archive", name))?;
+        plan.changes.push(diff.change("archive", name.clone(), Archive::clone));
         plan.losses.extend(effect.losses);
         plan.warnings.extend(effect.warnings);
         plan.warnings.extend(reviewer.warnings("archive", archive).await);

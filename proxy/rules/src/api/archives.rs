@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use api::{Call, DELETE, Deleted, Error, Json, Kind, Permission, READ, SUBSCRIBE, UPDATE};
+use definitions::request::{Named, VisibleQuery, named};
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
-use super::handler::{Answer, Named, Rows, VisibleQuery, named};
+use super::handler::{Answer, Rows};
 use crate::archives::changes::{self, Effect};
 use crate::archives::definition::Archive;
 use crate::archives::is_visible;
@@ -74,8 +75,8 @@ async fn save(
         caller.require(Kind::Bus, &archive.bus, any)?;
     }
     let (archive, mut effect) = if dry_run {
-        let (trial, effect) = changes::try_save(&bridge.buses, &archive, None).await?;
-        (trial.after, effect)
+        let (diff, effect) = changes::try_save(&bridge.buses, &archive, None).await?;
+        (diff.after, effect)
     } else {
         changes::save(&bridge.buses, &archive.name, &|_| Ok(archive.clone())).await?
     };

@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use api::Permission::{self, On};
 use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, READ, Result};
+use api_types::lists::BusList;
+use definitions::IfExists;
+use definitions::request::{Named, VisibleQuery, named};
 use events::rule::Bus;
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::handler::{Answer, Named, RangeQuery, Rows, VisibleQuery, named};
+use super::handler::{Answer, RangeQuery, Rows};
 use super::needs;
 use crate::bridge::Bridge;
 use crate::bus::past::{Selection, StoredEvent};
-use crate::control::IfExists;
 use crate::control::trace::{self, EventTrace};
 
 const EVENTS_DEFAULT: usize = 100;
@@ -24,16 +26,11 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::GET, "/v1/buses", "List all buses", Permission::all_or_visible(Kind::Bus), list).id("listBuses");
     rows.add(Method::GET, one, "Show a bus", On(Kind::Bus, GET), show).id("getBus");
     rows.add(Method::PUT, one, "Create or update a bus, and create its topic if necessary", needs::save_bus(), save).id("putBus").accepts::<Named<Bus>>().dry_run();
-    rows.add(Method::DELETE, one, "Delete a bus that has no rules; its topic is kept", On(Kind::Bus, DELETE), delete).id("deleteBus");
+    rows.add(Method::DELETE, one, "Delete a bus that no definition uses; its topic is kept", On(Kind::Bus, DELETE), delete).id("deleteBus");
     rows.add(Method::GET, "/v1/buses/{bus}/events", "List the stored events of a bus", On(Kind::Bus, READ), events)
         .id("listEvents");
     rows.add(Method::GET, "/v1/buses/{bus}/events/{event}", "Show an event with its matching rules and delivery attempts", On(Kind::Bus, READ), event)
         .id("getEvent");
-}
-
-#[derive(Serialize, JsonSchema)]
-struct BusList {
-    buses: Vec<Bus>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -79,13 +76,13 @@ struct SourceQuery {
 }
 
 async fn list(bridge: Arc<Bridge>, call: Call<VisibleQuery>) -> Answer<BusList> {
-    let mut buses = bridge.configuration.plan().buses();
+    let mut buses = bridge.definitions.buses();
     buses.retain(|bus| call.caller.may(Kind::Bus, &bus.name, LIST));
     Ok(Json(BusList { buses }))
 }
 
 async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Bus> {
-    bridge.configuration.bus(call.param("bus")).map(Json)
+    bridge.definitions.bus(call.param("bus")).map(Json)
 }
 
 async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<Bus> {
@@ -99,9 +96,12 @@ async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<Bus> {
 
 async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Bus>> {
     if call.dry_run {
-        return bridge.control.try_delete_bus(call.param("bus")).map(Deleted::DryRun);
+        return bridge
+            .control
+            .try_delete_bus(call.param("bus"), Some(&call.caller))
+            .map(Deleted::DryRun);
     }
-    bridge.control.delete_bus(call.param("bus")).await.map(|()| Deleted::Done)
+    bridge.control.delete_bus(call.param("bus"), Some(&call.caller)).await.map(|()| Deleted::Done)
 }
 
 async fn events(bridge: Arc<Bridge>, call: Call<EventQuery>) -> Answer<EventList> {

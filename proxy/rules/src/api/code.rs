@@ -5,20 +5,21 @@ use std::sync::Arc;
 use api::Permission::On;
 use api::{Action, Call, Caller, Error, Json, Kind, READ, Result};
 use bindings::{Code, Language, TYPES_MAX};
+use definitions::request::strict_body;
 use events::event::Event;
 use formats::{FormatKind, Framing};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use registry::{Formats, name};
+use registry_api::{refused, require_subject};
 use remoting::blocking::spawn_blocking;
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-use super::handler::{Answer, Rows, strict_body};
+use super::handler::{Answer, Rows};
 use crate::bridge::Bridge;
 use crate::control::schemas::no_version;
-use crate::control::subjects::{refused, require_subject};
 
 /// One request generates code at a time, because large schemas need much memory and processor time.
 static GENERATING: Semaphore = Semaphore::const_new(1);
@@ -61,7 +62,7 @@ async fn generate(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> An
     }
     let bus = Some(request.param("bus"))
         .filter(|it| !it.is_empty())
-        .map(|it| bridge.configuration.bus(it))
+        .map(|it| bridge.definitions.bus(it))
         .transpose()?;
     if bus.is_some() && (wanted.framing.is_some() || wanted.message.is_some()) {
         return Err(Error::invalid("`framing` and `message` apply only to the code for a topic"));
@@ -76,9 +77,13 @@ async fn generate(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> An
         for kind in wanted.types.iter().map(|it| Some(it.as_str())).chain(whole) {
             events.push(match bus.as_ref().zip(kind) {
                 Some((bus, kind)) => event(&bridge, &bus.name, kind, wanted.version)?,
-                None => {
-                    message(&bridge.known_formats(), &caller, (&topic, kind), &wanted, &mut notes)?
-                }
+                None => message(
+                    &bridge.definitions.formats(),
+                    &caller,
+                    (&topic, kind),
+                    &wanted,
+                    &mut notes,
+                )?,
             });
         }
         let request = bindings::Request {
@@ -97,7 +102,7 @@ async fn generate(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> An
 
 fn event(bridge: &Bridge, bus: &str, kind: &str, version: Option<u32>) -> Result<bindings::Event> {
     let schema = bridge.control.schema(bus, kind)?;
-    let registry = bridge.registry();
+    let registry = bridge.definitions.registry();
     if registry.subject(&name::of_type(bus, kind)).and_then(|it| registry.format_of(it))
         != Some(FormatKind::Json)
     {

@@ -106,7 +106,7 @@ async fn counters(bridge: Arc<Bridge>, _: Call) -> Answer<TargetCountersList> {
 }
 
 async fn rules(bridge: Arc<Bridge>, call: Call<RuleQuery>) -> api::Result<Json<Page<RuleRow>>> {
-    bridge.configuration.catch_up().await;
+    bridge.definitions.catch_up().await;
     let all = bridge.configuration.plan().all_rules();
     let visible = |compiled: Arc<CompiledRule>| {
         let name = format!("{}/{}", compiled.rule.bus, compiled.rule.name);

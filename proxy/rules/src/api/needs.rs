@@ -5,7 +5,7 @@ use connector::Connector;
 use remoting::http::Request;
 use serde_json::Value;
 
-use super::handler::{self, is_amazon_put};
+use super::handler::is_amazon_put;
 
 /// A webhook source publishes to its bus, so saving one requires both changing the bus and publishing.
 pub(super) const SAVE_WEBHOOK: Permission =
@@ -100,7 +100,11 @@ fn used(target: &Value, field: &str, kind: Kind) -> Option<Need> {
 
 /// Parses the body as the handlers do. A body that cannot be parsed cannot be checked, so it requires a super user.
 fn read(request: &Request) -> Option<Value> {
-    if request.body.is_empty() { Some(Value::Null) } else { handler::body(request).ok() }
+    if request.body.is_empty() {
+        Some(Value::Null)
+    } else {
+        definitions::request::body(request).ok()
+    }
 }
 
 fn of_amazon(request: &Request) -> Option<Vec<Need>> {

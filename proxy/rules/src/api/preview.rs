@@ -7,6 +7,7 @@ use api::Permission::On;
 use api::{Call, Error, Json, Kind, READ, Result};
 use bytes::Bytes;
 use connector::RequestPreview;
+use definitions::request::{BYTES_MAX, Fields, Named, from_fields, named, parse};
 use events::event::Event;
 use events::pattern::Explanation;
 use events::review::Sample;
@@ -22,9 +23,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use worker::topics::Queue;
 
-use super::handler::{
-    Answer, BYTES_MAX, Fields, Named, RangeQuery, Rows, from_fields, named, parse,
-};
+use super::handler::{Answer, RangeQuery, Rows};
 use super::{needs, put};
 use crate::bridge::Bridge;
 use crate::bus::decoder::Decoder;
@@ -130,7 +129,7 @@ async fn dry_run(bridge: Arc<Bridge>, call: Call<DryRunQuery>) -> Answer<RuleDry
 }
 
 async fn explain(bridge: Arc<Bridge>, call: Call) -> Answer<RuleExplanationList> {
-    bridge.configuration.bus(call.param("bus"))?;
+    bridge.definitions.bus(call.param("bus"))?;
     let event = put::received(&call.request)?.into_iter().next();
     let event = event.ok_or_else(|| Error::invalid("the request contains no event"))?;
     let event = event.map_err(|error| Error::invalid(error.to_string()))?;
@@ -147,7 +146,7 @@ async fn preview(
     bridge: Arc<Bridge>,
     call: Call<PreviewQuery, RuleDraft>,
 ) -> Result<Json<RulePreview>> {
-    bridge.configuration.catch_up().await;
+    bridge.definitions.catch_up().await;
     let rule = compile(&bridge, call.param("bus"), &call.body.rule)?;
     let events = match (&call.body.events, &rule.schedule) {
         (Some(given), _) => given_events(given)?,
@@ -173,7 +172,7 @@ async fn preview(
 
 /// Compiles a draft, which needs no name yet.
 fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule> {
-    bridge.configuration.bus(bus)?;
+    bridge.definitions.bus(bus)?;
     let mut fields: Fields = parse(draft.get().as_bytes())?;
     fields.insert("bus".to_owned(), Value::from(bus).into());
     if fields.get("name").is_none_or(|name| **name == "") {
@@ -191,7 +190,7 @@ fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule>
     }
     let mut destinations = BTreeMap::new();
     for name in rule.rule.targets.iter().filter_map(|target| target.destination.as_ref()) {
-        destinations.insert(name.clone(), bridge.configuration.destination(name)?);
+        destinations.insert(name.clone(), bridge.definitions.destination(name)?);
     }
     rule.complete(&destinations);
     Ok(rule)

@@ -184,9 +184,9 @@ async fn try_events(
     let events: Result<Vec<Event>, _> = events.into_iter().collect();
     let mut events = events.map_err(|error| Error::invalid(error.to_string()))?;
 
-    bridge.configuration.catch_up_for(bus).await;
-    let stored = bridge.configuration.bus(bus)?;
-    let mut check = bridge.send_check(true);
+    bridge.definitions.catch_up_for(bus).await;
+    let stored = bridge.definitions.bus(bus)?;
+    let mut check = bridge.subjects.send_check(true);
     let validator = bridge.configuration.validator(bus);
     if let Some(validator) = validator {
         let validated: Result<(), _> =
@@ -271,7 +271,7 @@ async fn allow(bridge: Arc<Bridge>, call: Call) -> Result<Reply> {
 }
 
 pub(super) fn handshake_reply(bridge: &Bridge, request: &Request) -> Result<Reply> {
-    bridge.configuration.bus(request.param("bus"))?;
+    bridge.definitions.bus(request.param("bus"))?;
     let is_webhook = !request.path.starts_with("/v1/buses/");
     let methods = if is_webhook { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
     let mut reply = Reply::empty(StatusCode::OK).with_header(header::ALLOW, methods);

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use api::Permission::On;
 use api::guard::ForceQuery;
 use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, LIST, ListQuery, READ, Result, UPDATE};
+use api_types::lists::RuleList;
+use definitions::request::{Named, from_fields, named, named_fields};
 use events::rule::{Progress, Replay, Rule, State, Target};
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::handler::{Answer, Named, Rows, from_fields, named, named_fields};
+use super::authors::{self, UserDefinitions};
+use super::handler::{Answer, Rows};
 use super::needs;
-use crate::authors::{self, UserDefinitions};
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
 use crate::control::references::References;
@@ -50,15 +52,6 @@ pub(super) fn replay_routes(rows: &mut Rows) {
     rows.add(Method::PUT, one, "Start a replay, which delivers stored events again", On(Kind::Bus, UPDATE), start_replay).id("startReplay").accepts::<Named<Replay>>().dry_run();
     rows.add(Method::POST, "/v1/buses/{bus}/replays/{replay}/cancel", "Cancel a running replay", On(Kind::Bus, UPDATE), cancel_replay).id("cancelReplay");
     rows.add(Method::DELETE, one, "Delete a replay", On(Kind::Bus, UPDATE), delete_replay).id("deleteReplay");
-}
-
-#[derive(Serialize, JsonSchema)]
-struct RuleList {
-    rules: Vec<Rule>,
-    /// The value of `after` for the next page, or null on the last page.
-    next: Option<String>,
-    /// The number of rules on all pages.
-    total: usize,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -104,7 +97,7 @@ fn if_waiting(query: &ForceQuery) -> IfWaiting {
 async fn list(bridge: Arc<Bridge>, call: Call<ListQuery>) -> Answer<RuleList> {
     let Call { query, caller, .. } = &call;
     let bus = call.param("bus");
-    bridge.configuration.bus(bus)?;
+    bridge.definitions.bus(bus)?;
     let mut rules = bridge.configuration.plan().rules(bus);
     rules.retain(|it| caller.may(Kind::Rule, &format!("{bus}/{}", it.rule.name), LIST));
     let page = query.page_or_all(
@@ -178,7 +171,7 @@ async fn saved(bridge: &Bridge, rule: &Rule, dry_run: bool) -> Result<SavedRule>
 fn try_saving(bridge: &Bridge, rule: Rule) -> Result<Rule> {
     // The bus is checked last, so that an import can validate the rules of a bus that it has yet to create.
     bridge.control.try_rule(&rule, &References::stored(&bridge.configuration))?;
-    bridge.configuration.bus(&rule.bus)?;
+    bridge.definitions.bus(&rule.bus)?;
     Ok(rule)
 }
 
@@ -268,7 +261,7 @@ async fn change(
 }
 
 async fn replays(bridge: Arc<Bridge>, call: Call) -> Answer<ReplayList> {
-    bridge.configuration.bus(call.param("bus"))?;
+    bridge.definitions.bus(call.param("bus"))?;
     Ok(Json(ReplayList { replays: bridge.configuration.plan().replays(call.param("bus")) }))
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Call, Deleted, Json, Kind, READ, Result, UPDATE};
+use definitions::request::{Named, named};
 use events::schema::infer::EVENTS_MAX;
 use events::schema::{Compatibility, Enforce, Saving, Schema, Version};
 use json::Exact;
@@ -12,7 +13,7 @@ use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::handler::{Answer, Named, RangeQuery, Rows, named};
+use super::handler::{Answer, RangeQuery, Rows};
 use crate::bridge::Bridge;
 use crate::bus::past::InferredSchema;
 use crate::control::schemas::{BrokenRule, CompatibilityReport, no_version};
@@ -120,7 +121,7 @@ async fn schemas(bridge: Arc<Bridge>, call: Call) -> Answer<SchemaList> {
 fn check_version(bridge: &Bridge, call: &Call) -> Result<()> {
     let kind = call.param("type");
     let key = name::key(&name::of_type(call.param("bus"), kind));
-    bridge.configuration.check_version("schema", kind, &key)
+    bridge.definitions.check_version("schema", kind, &key)
 }
 
 async fn schema(bridge: Arc<Bridge>, call: Call) -> Answer<Shown> {
@@ -165,7 +166,7 @@ async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Shown>> {
     let dry_run = call.dry_run;
     let schema = bridge
         .control
-        .delete_schema(call.param("bus"), call.param("type"), version, dry_run)
+        .delete_schema(call.param("bus"), call.param("type"), version, &call.caller, dry_run)
         .await?;
     Ok(if dry_run { Deleted::DryRun(shown(&schema, true)) } else { Deleted::Done })
 }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use api::Permission::{AnyUser, On};
 use api::{Call, Error, GET, Json, Kind};
+use definitions::keys::{CLAIM, key};
+use definitions::request::strict_body;
 use events::filter::{Filter, Language};
 use events::pattern::{Dialect, Explanation, Pattern};
 use events::review::Sample;
@@ -15,11 +17,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::handler::{Answer, Rows, strict_body};
+use super::handler::{Answer, Rows};
 use crate::bridge::Bridge;
 use crate::bus::review;
 use crate::bus::shown::sample_event;
-use crate::plan::keys::{CLAIM, key};
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -149,7 +150,7 @@ async fn times(bridge: Arc<Bridge>, call: Call<TimesQuery>) -> Answer<Times> {
     let Some(schedule) = &compiled.schedule else {
         return Err(Error::invalid(format!("the rule `{rule}` has no schedule")));
     };
-    let claimed = bridge.configuration.get::<Claim>(&key(CLAIM, &[bus, rule]))?.0;
+    let claimed = bridge.definitions.get::<Claim>(&key(CLAIM, &[bus, rule]))?.0;
     let last = claimed.filter(|claim| claim.since_ms == compiled.rule.scheduled_ms);
     let after_ms = last.map_or(0, |claim| claim.at_ms).max(clock::now_ms());
     let last = last.map(|claim| schedule.text(claim.at_ms));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::is_cross_origin;
 use api::{Error, Result};
+use definitions::request::BYTES_MAX;
 use events::webhook::{self, Context, Receipt, Scheme, Source};
 use futures_util::future::OptionFuture;
 use remoting::blocking::spawn_blocking;
@@ -12,7 +13,6 @@ use remoting::http::{Method, Reply, Request, Router, StatusCode, header, is_webh
 use serde_json::{Value, json};
 use tracing::debug;
 
-use super::handler::BYTES_MAX;
 use super::put::{handshake_reply, keep_trace, put_one, webhook_request};
 use super::{apache, encoding};
 use crate::bridge::Bridge;
@@ -95,7 +95,7 @@ async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
 /// Looks up a source, which another proxy may have saved a moment ago.
 async fn find(bridge: &Bridge, bus: &str, name: &str) -> Result<Source> {
     let look_up = || bridge.control.webhook_with_secrets(bus, name);
-    bridge.configuration.find_current(|| look_up().ok()).await?.map_or_else(look_up, Ok)
+    bridge.definitions.find_current(|| look_up().ok()).await?.map_or_else(look_up, Ok)
 }
 
 async fn accept(bridge: &Bridge, source: Source, mut request: Request) -> Result<(Outcome, Reply)> {

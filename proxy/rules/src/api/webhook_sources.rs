@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Call, Deleted, GET, Json, Kind, LIST, Result, UPDATE};
+use definitions::request::{Named, named, strict_body};
 use events::webhook::{Rotation, Source};
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::handler::{Answer, Named, Rows, named, strict_body};
+use super::handler::{Answer, Rows};
 use super::needs::SAVE_WEBHOOK;
 use crate::bridge::Bridge;
 
@@ -41,8 +42,8 @@ async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<Source> {
     let names = [("bus", call.param("bus")), ("name", call.param("webhook"))];
     let source: Source = named(&call.request, &names)?;
     if call.dry_run {
-        let trial = bridge.control.try_webhook(&source)?;
-        return bridge.configuration.bus(&source.bus).map(|_| Json(trial.after.shown()));
+        let diff = bridge.control.try_webhook(&source)?;
+        return bridge.definitions.bus(&source.bus).map(|_| Json(diff.after.shown()));
     }
     bridge.control.save_webhook(&source).await.map(Json)
 }

@@ -5,6 +5,8 @@ use admin::text::counted;
 use api::{Error, Result};
 use backend::append::AppendError;
 use backend::{Backend, Failed};
+use definitions::keys::{ARCHIVE, CONFIG, archive_days, key};
+use definitions::{Diff, WRITE_ATTEMPTS_MAX, contended};
 use events::rule::{Bus, Progress};
 use protocol::archives;
 use protocol::body::TopicConfig;
@@ -19,10 +21,7 @@ use worker::topics;
 use super::definition::{Archive, HOUR_MS, Storage};
 use super::{brokers, status};
 use crate::bus::Buses;
-use crate::control::trial::Trial;
-use crate::names::{CONFIG, QUEUES, Reader};
-use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
-use crate::plan::keys::{ARCHIVE, archive_days, key};
+use crate::names::{QUEUES, Reader};
 
 /// Limit (Archives): Archives with a retention.
 ///
@@ -49,7 +48,7 @@ pub(crate) struct Effect {
 type Wanted<'a> = &'a (dyn Fn(Option<&Archive>) -> Result<Archive> + Sync);
 
 fn stored(buses: &Buses, name: &str) -> Result<(Option<Archive>, Option<i64>)> {
-    let (record, revision) = buses.configuration.get::<Value>(&key(ARCHIVE, &[name]))?;
+    let (record, revision) = buses.definitions.get::<Value>(&key(ARCHIVE, &[name]))?;
     let malformed =
         |error| Error::conflict(format!("the stored archive `{name}` is malformed: {error}"));
     Ok((record.map(crate::migration::archive).transpose().map_err(malformed)?, revision))
@@ -60,11 +59,11 @@ pub(crate) async fn try_save(
     buses: &Buses,
     archive: &Archive,
     new_bus: Option<&Bus>,
-) -> Result<(Trial<Archive>, Effect)> {
+) -> Result<(Diff<Archive>, Effect)> {
     let before = stored(buses, &archive.name)?.0;
     let now_ms = clock::now_ms();
     let after = archive.clone().succeeding(before.as_ref(), now_ms)?;
-    let bus = new_bus.cloned().map_or_else(|| buses.configuration.bus(&after.bus), Ok)?;
+    let bus = new_bus.cloned().map_or_else(|| buses.definitions.bus(&after.bus), Ok)?;
     check(buses, before.as_ref(), &after, &bus).await?;
     let mut effect = Effect::default();
     if let Some(before) = &before {
@@ -88,7 +87,7 @@ pub(crate) async fn try_save(
         let period = (after.oldest_ms(now_ms), from_ms);
         effect.warnings.extend(loss(buses, before, &bus, period, is_exact, which).await?);
     }
-    Ok((Trial { before, after }, effect))
+    Ok((Diff { before, after }, effect))
 }
 
 /// Creates or changes an archive.
@@ -101,7 +100,7 @@ pub(crate) async fn save(
     for _ in 0..WRITE_ATTEMPTS_MAX {
         let (before, revision) = stored(buses, name)?;
         let after = wanted(before.as_ref())?.succeeding(before.as_ref(), clock::now_ms())?;
-        let bus = configuration.bus(&after.bus)?;
+        let bus = configuration.definitions.bus(&after.bus)?;
         check(buses, before.as_ref(), &after, &bus).await?;
         let days_before = before.as_ref().map_or(0, |it| it.retention_days);
         let (managed, others) = hours_on(buses, bus.topic(), name);
@@ -113,7 +112,11 @@ pub(crate) async fn save(
                 set_bus_retention(buses, bus.topic(), managed, needed).await?;
             }
         }
-        if !configuration.replace(&key(ARCHIVE, &[name]), Some(&after), revision).await? {
+        if !configuration
+            .definitions
+            .replace(&key(ARCHIVE, &[name]), Some(&after), revision)
+            .await?
+        {
             continue;
         }
         let mut effect = Effect::default();
@@ -251,8 +254,8 @@ struct Holder {
 }
 
 async fn bus_holders(buses: &Buses, topic: &str, managed: Option<i64>) -> Result<Vec<Holder>> {
-    let hours: Option<i64> = buses.configuration.get(&key(OWN_RETENTION, &[topic]))?.0;
-    let limit_ms: Option<i64> = buses.configuration.get(&key(OWN_LIMIT, &[topic]))?.0;
+    let hours: Option<i64> = buses.definitions.get(&key(OWN_RETENTION, &[topic]))?.0;
+    let limit_ms: Option<i64> = buses.definitions.get(&key(OWN_LIMIT, &[topic]))?.0;
     let reserved = hours.map(|hours| Time::AtLeast(hours.saturating_mul(HOUR_MS)));
     let recorded = limit_ms.map(Time::Limited).or(reserved).unwrap_or_default();
 
@@ -280,7 +283,7 @@ async fn set_bus_retention(
         _ => (None, None),
     };
     for (prefix, value) in [(OWN_RETENTION, hours), (OWN_LIMIT, limit_ms)] {
-        buses.configuration.update(&key(prefix, &[topic]), |_| Ok(value)).await?;
+        buses.definitions.update(&key(prefix, &[topic]), |_| Ok(value)).await?;
     }
 
     for Holder { broker, config, retention, own } in holders {
@@ -299,7 +302,7 @@ pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effec
     if archive.storage() == Storage::None {
         return Ok(effect);
     }
-    let bus = buses.configuration.bus(&archive.bus)?;
+    let bus = buses.definitions.bus(&archive.bus)?;
     let mut until_ms = i64::MAX;
     let mut which = String::new();
     if archive.storage() == Storage::Bus {
@@ -355,8 +358,8 @@ pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect> {
     }
     let topic = configuration.plan().archive_topic(archive).unwrap_or_default();
     let (managed, others) = hours_on(buses, &topic, name);
-    configuration.delete(&archive_days(name)).await?;
-    configuration.delete(&key(ARCHIVE, &[name])).await?;
+    configuration.definitions.delete(&archive_days(name)).await?;
+    configuration.definitions.delete(&key(ARCHIVE, &[name])).await?;
     let cleaned = match archive.storage() {
         Storage::None => Ok(()),
         Storage::Bus => set_bus_retention(buses, &topic, managed, others).await,

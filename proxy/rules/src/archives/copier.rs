@@ -67,7 +67,7 @@ pub(crate) async fn run(buses: &Buses, reader: &Reader, queue: &Queue, stop: &Sh
 
 /// The current definition. An event must be matched against every change that was saved before it was published.
 async fn definition(buses: &Buses, reader: &Reader) -> Result<Arc<CompiledArchive>> {
-    buses.configuration.catch_up().await;
+    buses.definitions.catch_up().await;
     match reader {
         Reader::Archive { archive, .. } if buses.configuration.plan().is_wanted(reader) => {
             buses.configuration.archive(archive)

@@ -58,7 +58,7 @@ pub(super) fn is_exact(archive: &Archive) -> bool {
 
 pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus> {
     let backend = &buses.backend;
-    let bus = buses.configuration.bus(&archive.bus)?;
+    let bus = buses.definitions.bus(&archive.bus)?;
     let mut status = ArchiveStatus {
         storage: archive.storage(),
         topic: archive.copy_topic.as_deref().unwrap_or_else(|| bus.topic()).to_owned(),

@@ -25,8 +25,12 @@ pub(crate) struct Decoder {
 impl Decoder {
     /// The caller must not hold the plan.
     pub(crate) fn new(configuration: &Configuration, bus: &str) -> Self {
-        let topic = configuration.bus(bus).map(|bus| bus.topic().to_owned()).unwrap_or_default();
-        Self { formats: configuration.formats(), topic }
+        let topic = configuration
+            .definitions
+            .bus(bus)
+            .map(|bus| bus.topic().to_owned())
+            .unwrap_or_default();
+        Self { formats: configuration.definitions.formats(), topic }
     }
 
     /// For use after `catch_up`. If that has failed, this waits while a record may need a schema
@@ -37,7 +41,7 @@ impl Decoder {
         records: &Bytes,
     ) -> Self {
         loop {
-            let is_current = configuration.is_current();
+            let is_current = configuration.definitions.is_current();
             let decoder = Self::new(configuration, bus);
             let fails = |record: Record<'_>| {
                 decoder.read(&record, records).is_ok_and(|event| event.decode_error().is_some())

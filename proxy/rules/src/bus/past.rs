@@ -229,7 +229,7 @@ impl Buses {
 
     /// The queues of a bus; none if its topic does not exist yet.
     pub(crate) async fn queues(&self, bus: &str) -> Result<Vec<Queue>> {
-        Ok(queues_of(&self.backend, self.configuration.bus(bus)?.topic()).await?)
+        Ok(queues_of(&self.backend, self.definitions.bus(bus)?.topic()).await?)
     }
 
     /// Converts the oldest or the newest records that `pick` accepts, in the order of their store

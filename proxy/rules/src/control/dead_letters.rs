@@ -62,7 +62,7 @@ pub(crate) async fn list(
     bus: &str,
     selection: Selection,
 ) -> Result<Vec<EventDeadLetter>> {
-    buses.configuration.bus(bus)?;
+    buses.definitions.bus(bus)?;
     let decoder = Decoder::new(&buses.configuration, bus);
     let pick = |_: &Queue, record: &Record<'_>, records: &Bytes| {
         let delivery = StoredDelivery::read(record.properties)?;
@@ -175,8 +175,8 @@ impl Settled {
 
 /// Redrives or purges dead letters. A dry run only counts them.
 pub(crate) async fn settle(buses: &Buses, bus: &str, request: &Settlement<'_>) -> Result<Settled> {
-    buses.configuration.catch_up().await;
-    buses.configuration.bus(bus)?;
+    buses.definitions.catch_up().await;
+    buses.definitions.bus(bus)?;
     check_redirection(buses, bus, request)?;
     // Read all end offsets first, so that an event that fails again is not redriven twice by this request.
     let mut queues = Vec::new();

@@ -66,14 +66,14 @@ impl<'a> References<'a> {
             None => target.connection.clone()?,
         };
         let exists = self.connections.iter().any(|connection| connection.name == name)
-            || self.configuration.connection(&name).is_ok();
+            || self.configuration.definitions.connection(&name).is_ok();
         (!exists).then_some(("connection", name))
     }
 
     fn check_target(&self, target: &Target) -> Result<(), Invalid> {
         let Some(name) = &target.connection else { return Ok(()) };
         let given = self.connections.iter().rfind(|connection| connection.name == *name).cloned();
-        match given.or_else(|| self.configuration.connection(name).ok()) {
+        match given.or_else(|| self.configuration.definitions.connection(name).ok()) {
             Some(connection) => {
                 connector::check_credentials(self.configuration.connectors, target, &connection)
             }
@@ -83,6 +83,6 @@ impl<'a> References<'a> {
 
     fn destination(&self, name: &str) -> Option<Destination> {
         let given = self.destinations.iter().rfind(|destination| destination.name == name).cloned();
-        given.or_else(|| self.configuration.destination(name).ok())
+        given.or_else(|| self.configuration.definitions.destination(name).ok())
     }
 }

@@ -5,24 +5,23 @@ use std::sync::Arc;
 use api::{Error, Result};
 use backend::Failed;
 use connector::Connector;
+use definitions::keys::{ADDED_TARGETS, AddedTargets, CLAIM, key, replay_details};
+use definitions::{Diff, IfExists, WRITE_ATTEMPTS_MAX, authors, contended};
 use events::rule::{Bus, Progress, Replay, Rule, Start, State};
 use events::secrets::HasSecrets as _;
 use remoting::clock;
 use worker::offsets;
 use worker::topics::{self, Queue};
 
-use crate::authors;
 use crate::bus::past::queues_of;
 use crate::bus::search;
+use crate::control::Control;
 use crate::control::references::References;
-use crate::control::trial::Trial;
 use crate::control::waiting::{self, IfWaiting};
-use crate::control::{Control, IfExists};
 use crate::names::{QUEUES, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended, no_rule};
+use crate::plan::configuration::no_rule;
 use crate::plan::filter_of;
-use crate::plan::keys::{ADDED_TARGETS, AddedTargets, CLAIM, key, replay_details};
 
 /// For this long, a target that is recorded as added may still be missing from its rule, because
 /// another request is about to save it.
@@ -71,11 +70,11 @@ impl Control {
         if_waiting: IfWaiting,
         wanted: &(dyn Fn(Option<Rule>) -> Result<Rule> + Sync),
     ) -> Result<Arc<CompiledRule>> {
-        let bus = self.configuration.bus(bus)?;
+        let bus = self.definitions.bus(bus)?;
         topics::ensure(&self.backend, bus.topic(), QUEUES).await?;
         let record = key("rule", &[&bus.name, name]);
         for _ in 0..WRITE_ATTEMPTS_MAX {
-            let (before, revision) = self.configuration.get::<Rule>(&record)?;
+            let (before, revision) = self.definitions.get::<Rule>(&record)?;
             let after = successor(
                 self.configuration.connectors,
                 before.as_ref(),
@@ -83,7 +82,7 @@ impl Control {
                 clock::now_ms(),
             )?;
             References::stored(&self.configuration).check_rule(&after)?;
-            self.configuration.check_secrets(&record, &after)?;
+            self.definitions.check_secrets(&record, &after)?;
             let table = self.configuration.connectors;
             let old = match before.map(|rule| CompiledRule::new(table, rule)) {
                 // A stored rule that this release cannot run can still be disabled.
@@ -96,7 +95,7 @@ impl Control {
                 self.record_added_targets(old, &new).await?;
             }
             self.set_start_offsets(&bus, old.as_ref(), &new).await?;
-            if self.configuration.replace(&record, Some(after), revision).await? {
+            if self.definitions.replace(&record, Some(after), revision).await? {
                 return self.configuration.rule(&bus.name, name);
             }
         }
@@ -125,24 +124,24 @@ impl Control {
             added.extend(names.iter().map(|&name| (name.clone(), added_ms)));
             Ok(Some(added))
         };
-        self.configuration.update(&key(ADDED_TARGETS, &[&new.rule.bus, &new.rule.name]), add).await
+        self.definitions.update(&key(ADDED_TARGETS, &[&new.rule.bus, &new.rule.name]), add).await
     }
 
     /// Records that a user has saved a rule or one of its targets.
     pub(crate) async fn add_author(&self, user: Option<&str>, bus: &str, name: &str) -> Result<()> {
-        authors::record(&self.configuration, user, &[key("rule", &[bus, name])]).await
+        authors::record(&self.definitions, user, &[key("rule", &[bus, name])]).await
     }
 
     /// Checks that a rule could be saved now. The bus need not exist yet.
-    pub(crate) fn try_rule(&self, rule: &Rule, references: &References<'_>) -> Result<Trial<Rule>> {
+    pub(crate) fn try_rule(&self, rule: &Rule, references: &References<'_>) -> Result<Diff<Rule>> {
         check(self.configuration.connectors, rule)?;
         let record = key("rule", &[&rule.bus, &rule.name]);
-        let before = self.configuration.get(&record)?.0;
+        let before = self.definitions.get(&record)?.0;
         let after =
             successor(self.configuration.connectors, before.as_ref(), rule, clock::now_ms())?;
         references.check_rule(&after)?;
-        self.configuration.check_secrets(&record, &after)?;
-        Ok(Trial { before, after })
+        self.definitions.check_secrets(&record, &after)?;
+        Ok(Diff { before, after })
     }
 
     /// Describes the waiting events that saving this result of [`Self::try_rule`] would drop.
@@ -238,10 +237,10 @@ impl Control {
     ) -> Result<()> {
         let compiled = self.configuration.rule(bus, name)?;
         if_waiting.check(&self.buses, &compiled, None).await?;
-        self.configuration.delete(&key("rule", &[bus, name])).await?;
-        self.configuration.delete(&key(ADDED_TARGETS, &[bus, name])).await?;
-        authors::forget(&self.configuration, &key("rule", &[bus, name])).await?;
-        self.configuration.delete(&key(CLAIM, &[bus, name])).await
+        self.definitions.delete(&key("rule", &[bus, name])).await?;
+        self.definitions.delete(&key(ADDED_TARGETS, &[bus, name])).await?;
+        authors::forget(&self.definitions, &key("rule", &[bus, name])).await?;
+        self.definitions.delete(&key(CLAIM, &[bus, name])).await
     }
 
     /// Enables, pauses or disables a rule. A resumed rule continues where it stopped, or with new events only if `skip`
@@ -256,7 +255,7 @@ impl Control {
     ) -> Result<Arc<CompiledRule>> {
         let compiled = self.configuration.rule(bus, name)?;
         if skip {
-            let queues = queues_of(&self.backend, self.configuration.bus(bus)?.topic()).await?;
+            let queues = queues_of(&self.backend, self.definitions.bus(bus)?.topic()).await?;
             for reader in
                 compiled.readers().iter().filter(|reader| !matches!(reader, Reader::Bus(_)))
             {
@@ -276,7 +275,7 @@ impl Control {
     pub(crate) fn try_replay(&self, replay: &Replay) -> Result<String> {
         replay.check()?;
         filter_of(replay)?;
-        self.configuration.bus(&replay.bus)?;
+        self.definitions.bus(&replay.bus)?;
         let topic = self.configuration.plan().replay_topic(replay).ok_or_else(|| {
             let bus = &replay.bus;
             let archive = replay.archive.as_deref().unwrap_or_default();
@@ -285,8 +284,8 @@ impl Control {
         for rule in &replay.rules {
             self.configuration.rule(&replay.bus, rule)?;
         }
-        let stored = self.configuration.records.get(&key("replay", &[&replay.bus, &replay.name]));
-        IfExists::Fail.check(stored.is_some(), "replay", &replay.name).map(|()| topic)
+        let exists = self.definitions.contains(&key("replay", &[&replay.bus, &replay.name]));
+        IfExists::Fail.check(exists, "replay", &replay.name).map(|()| topic)
     }
 
     /// Starts a replay, which delivers stored events again.
@@ -309,7 +308,7 @@ impl Control {
         for queue in queues {
             self.set_start(&reader, &queue, &start).await?;
         }
-        self.configuration
+        self.definitions
             .update(&record, |before: Option<Replay>| {
                 IfExists::Fail.check(before.is_some(), "replay", &replay.name)?;
                 let created_ms = clock::now_ms();
@@ -322,8 +321,8 @@ impl Control {
 
     pub(crate) async fn delete_replay(&self, bus: &str, name: &str) -> Result<()> {
         self.configuration.replay(bus, name)?;
-        self.configuration.delete(&replay_details(bus, name)).await?;
-        self.configuration.delete(&key("replay", &[bus, name])).await
+        self.definitions.delete(&replay_details(bus, name)).await?;
+        self.definitions.delete(&key("replay", &[bus, name])).await
     }
 }
 

@@ -2,19 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{Error, Result};
+use api::{Caller, Error, Result};
+use definitions::{Diff, dependents};
 use events::rule::Invalid;
 use events::schema::{Fault, SCHEMAS_MAX, Saving, Schema, impact};
 use formats::FormatKind;
 use registry::{Definition, Deletion, Operation, Registry, Subject, Update, check_next, name};
+use registry_api::{compiling, refused};
 use remoting::clock;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::control::Control;
-use crate::control::subjects::{compiling, refused};
-use crate::control::trial::Trial;
 
 /// Maximum number of broken rules that one response reports.
 const BROKEN_MAX: usize = 100;
@@ -40,14 +40,14 @@ pub(crate) struct CompatibilityReport {
 
 impl Control {
     pub(crate) fn schemas(&self, bus: &str) -> Result<Vec<Schema>> {
-        self.configuration.bus(bus)?;
-        let registry = self.configuration.registry();
+        self.definitions.bus(bus)?;
+        let registry = self.definitions.registry();
         Ok(registry.types_of(bus).map(|it| registry.view(it)).collect())
     }
 
     pub(crate) fn schema(&self, bus: &str, kind: &str) -> Result<Schema> {
-        self.configuration.bus(bus)?;
-        let registry = self.configuration.registry();
+        self.definitions.bus(bus)?;
+        let registry = self.definitions.registry();
         event_type(&registry, bus, kind).map(|it| registry.view(it)).ok_or_else(|| {
             Error::not_found(format!("the bus `{bus}` has no schema of the type `{kind}`"))
         })
@@ -56,8 +56,8 @@ impl Control {
     /// Creates or updates a schema, and returns the rules that the new version breaks. This proxy enforces the schema
     /// as soon as the call returns; other proxies do so shortly afterwards.
     pub(crate) async fn save_schema(&self, saving: &Saving) -> Result<(Schema, Vec<BrokenRule>)> {
-        let update = self.change_subject(self.operation(saving, false)?, None, false).await?;
-        let Trial { before, after } = self.trial(&update);
+        let update = self.subjects.change(self.operation(saving, false)?, None, false).await?;
+        let Diff { before, after } = self.diff(&update);
         let old = before.as_ref().and_then(Schema::newest);
         let broken = match after.newest().filter(|new| old.is_none_or(|old| old.id != new.id)) {
             Some(new) => {
@@ -72,11 +72,11 @@ impl Control {
     fn operation(&self, saving: &Saving, is_new_bus: bool) -> Result<Operation> {
         saving.check()?;
         if !is_new_bus {
-            self.configuration.bus(&saving.bus)?;
+            self.definitions.bus(&saving.bus)?;
         }
         self.check_room(&[(&saving.bus, &saving.kind)])?;
         let name = name::of_type(&saving.bus, &saving.kind);
-        match self.configuration.registry().subject(&name) {
+        match self.definitions.registry().subject(&name) {
             Some(subject) if subject.of_topic => Err(Error::conflict(format!(
                 "the subject `{name}` describes a topic, not an event type; change it with `ferromq schema update --subject`"
             ))),
@@ -88,16 +88,16 @@ impl Control {
         }
     }
 
-    fn trial(&self, update: &Update) -> Trial<Schema> {
-        let registry = self.configuration.registry();
+    fn diff(&self, update: &Update) -> Diff<Schema> {
+        let registry = self.definitions.registry();
         let before = update.before.as_ref();
         let before = before.filter(|it| it.newest().is_some()).map(|it| registry.view(it));
-        Trial { before, after: registry.view(&update.preview()) }
+        Diff { before, after: registry.view(&update.preview()) }
     }
 
     /// Fails if a bus has no room for all of these schemas, each of which is given by its bus and its type.
     pub(crate) fn check_room(&self, schemas: &[(&str, &str)]) -> Result<()> {
-        let registry = self.configuration.registry();
+        let registry = self.definitions.registry();
         let mut new = BTreeMap::<&str, BTreeSet<&str>>::new();
         for &(bus, kind) in schemas.iter().filter(|it| event_type(&registry, it.0, it.1).is_none())
         {
@@ -115,20 +115,20 @@ impl Control {
     }
 
     /// Checks that a schema could be saved now. `is_new` means that the same request will create the bus.
-    pub(crate) fn try_schema(&self, saving: &Saving, is_new: bool) -> Result<Trial<Schema>> {
+    pub(crate) fn try_schema(&self, saving: &Saving, is_new: bool) -> Result<Diff<Schema>> {
         let update =
-            self.operation(saving, is_new)?.plan(&self.configuration.registry(), clock::now_ms());
-        Ok(self.trial(&update.map_err(refused)?))
+            self.operation(saving, is_new)?.plan(&self.definitions.registry(), clock::now_ms());
+        Ok(self.diff(&update.map_err(refused)?))
     }
 
     /// Checks a new schema against earlier versions and the rules of the bus, without saving it.
     pub(crate) async fn check_schema(&self, saving: &Saving) -> Result<CompatibilityReport> {
         saving.check()?;
-        self.configuration.bus(&saving.bus)?;
+        self.definitions.bus(&saving.bus)?;
         let Some(new) = &saving.schema else {
             return Err(Error::invalid("`schema` is missing; set it to the JSON Schema to check"));
         };
-        let registry = self.configuration.registry();
+        let registry = self.definitions.registry();
         let level = saving.compatibility;
         let known = event_type(&registry, &saving.bus, &saving.kind).cloned().unwrap_or_default();
         let definition = Definition::new(FormatKind::Json, new.to_string());
@@ -177,6 +177,7 @@ impl Control {
         bus: &str,
         kind: &str,
         version: Option<&str>,
+        caller: &Caller,
         dry_run: bool,
     ) -> Result<Schema> {
         let mut schema = self.schema(bus, kind)?;
@@ -189,8 +190,14 @@ impl Control {
             let message = "the newest version of a schema cannot be deleted; save a newer version first, or delete the whole schema";
             return Err(Error::conflict(message));
         }
+        if number.is_none() {
+            let subject = name::of_type(bus, kind);
+            dependents::require_none(&self.definitions, "subject", &subject, Some(caller))?;
+        }
+
         let deletion = if number.is_some() { Deletion::Soft(number) } else { Deletion::Restart };
-        self.change_subject(Operation::delete(&name::of_type(bus, kind), deletion), None, dry_run)
+        self.subjects
+            .change(Operation::delete(&name::of_type(bus, kind), deletion), None, dry_run)
             .await?;
         schema.versions.retain(|it| Some(it.version) != number);
         Ok(schema)

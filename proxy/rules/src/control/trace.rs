@@ -77,7 +77,7 @@ pub(crate) async fn event(
     source: Option<&str>,
 ) -> Result<EventTrace> {
     let is_wanted = |stored: &Stored| source.is_none_or(|source| source == stored.event.source);
-    let topic = buses.configuration.bus(bus)?.topic().to_owned();
+    let topic = buses.definitions.bus(bus)?.topic().to_owned();
     let mut all = Vec::new();
     let mut failure = None;
     // An event that a schedule generated is not on the bus; it is stored only in the retry topic.

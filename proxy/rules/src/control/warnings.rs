@@ -67,7 +67,7 @@ impl<'a> Warnings<'a> {
 
     fn missing_bus(&self, target: &Target) -> Option<String> {
         let bus = target.config.get("bus").filter(|_| target.kind == "bus")?.constant()?;
-        let exists = self.references.configuration.bus(&bus).is_ok()
+        let exists = self.references.configuration.definitions.bus(&bus).is_ok()
             || self.buses.iter().any(|it| it.name == bus);
         (!exists).then(|| {
             format!(

@@ -1,15 +1,14 @@
 //! Reads and changes webhook sources. Each is one record `webhook/BUS/NAME`.
 
 use api::{Error, Result};
+use definitions::keys::key;
+use definitions::secret_fields::{self, RecordError};
+use definitions::{Diff, migration};
 use events::webhook::{Rotation, Source};
 use remoting::clock;
 use serde_json::{Value, json};
 
 use super::Control;
-use super::trial::Trial;
-use crate::migration;
-use crate::plan::keys::key;
-use crate::plan::secret_fields;
 
 const KIND: &str = "webhook";
 
@@ -21,7 +20,7 @@ impl Control {
 
     /// The sources of a bus, with their secrets masked.
     pub(crate) fn webhooks(&self, bus: &str) -> Result<Vec<Source>> {
-        self.configuration.bus(bus)?;
+        self.definitions.bus(bus)?;
         Ok(self.masked_webhooks(&key(KIND, &[bus, ""])))
     }
 
@@ -38,12 +37,12 @@ impl Control {
     }
 
     /// Checks that a source could be saved now. The bus need not exist yet.
-    pub(crate) fn try_webhook(&self, source: &Source) -> Result<Trial<Source>> {
+    pub(crate) fn try_webhook(&self, source: &Source) -> Result<Diff<Source>> {
         let before = self.webhook_with_secrets(&source.bus, &source.name).ok();
         let after = completed(source, before.as_ref())?;
         after.check()?;
-        self.configuration.check_secrets(&key(KIND, &[&after.bus, &after.name]), &after)?;
-        Ok(Trial { before, after })
+        self.definitions.check_secrets(&key(KIND, &[&after.bus, &after.name]), &after)?;
+        Ok(Diff { before, after })
     }
 
     /// Returns the source as a rotation would leave it, with its secrets masked.
@@ -75,7 +74,7 @@ impl Control {
 
     pub(crate) async fn delete_webhook(&self, bus: &str, name: &str) -> Result<()> {
         self.webhook_record(bus, name)?;
-        self.configuration.delete(&key(KIND, &[bus, name])).await
+        self.definitions.delete(&key(KIND, &[bus, name])).await
     }
 
     /// `change` gets the stored source, or the reason why it is not available.
@@ -85,7 +84,7 @@ impl Control {
         name: &str,
         change: impl Fn(Result<Source>) -> Result<Source>,
     ) -> Result<Source> {
-        self.configuration.bus(bus)?;
+        self.definitions.bus(bus)?;
         let key = key(KIND, &[bus, name]);
         let update = |before: Option<Value>| {
             let decrypt = |it| secret_fields::source(it).map_err(|it| unavailable(name, &it));
@@ -93,18 +92,20 @@ impl Control {
             after.check()?;
             Ok(Some(json!(after)))
         };
-        self.configuration.update(&key, update).await?;
+        self.definitions.update(&key, update).await?;
         self.webhook(bus, name)
     }
 
     fn webhook_record(&self, bus: &str, name: &str) -> Result<Value> {
-        let record = self.configuration.opened(&key(KIND, &[bus, name]));
+        let record = self.definitions.opened(&key(KIND, &[bus, name]));
         record.map(|record| record.value.rounded).ok_or_else(|| missing(bus, name))
     }
 
     fn masked_webhooks(&self, prefix: &str) -> Vec<Source> {
-        let records = self.configuration.records.under(prefix).into_iter();
-        records.filter_map(|record| secret_fields::masked_source(record.rounded).ok()).collect()
+        let records = self.definitions.sealed_under(prefix).into_iter();
+        records
+            .filter_map(|(_, record)| secret_fields::masked_source(record.rounded).ok())
+            .collect()
     }
 }
 
@@ -138,7 +139,7 @@ fn missing(bus: &str, name: &str) -> Error {
 }
 
 /// The status makes a sender retry, and another proxy may have the key.
-fn unavailable(name: &str, error: &anyhow::Error) -> Error {
-    let message = format!("the webhook source `{name}` is not available: {error:#}");
+fn unavailable(name: &str, error: &RecordError) -> Error {
+    let message = format!("the webhook source `{name}` is not available: {error}");
     Error::unavailable(message)
 }

@@ -83,7 +83,7 @@ async fn find_orphans(buses: &Buses) -> Result<(), Failed> {
         let plan = configuration.plan();
         plan.reads_retries() || plan.standby.stops(&Reader::Retries)
     };
-    if has_reader || !configuration.is_current() {
+    if has_reader || !configuration.definitions.is_current() {
         return Ok(());
     }
 

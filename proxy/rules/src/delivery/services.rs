@@ -15,7 +15,7 @@ pub(crate) struct SinkServices(pub(crate) Arc<Buses>);
 
 impl Services for SinkServices {
     fn connection(&self, name: &str) -> Result<Arc<Connection>, String> {
-        self.0.configuration.plan().connection(name)
+        self.0.definitions.connection_with_secrets(name).map_err(|error| error.to_string())
     }
 
     fn publish<'a>(&'a self, bus: &'a str, event: Event) -> BoxFuture<'a, Result<(), SinkError>> {
@@ -34,13 +34,13 @@ impl Services for SinkServices {
     }
 
     fn formats(&self) -> Arc<Formats> {
-        self.0.configuration.formats()
+        self.0.definitions.formats()
     }
 
     fn current_formats(&self) -> BoxFuture<'_, Result<Arc<Formats>, SinkError>> {
         Box::pin(async move {
-            self.0.configuration.catch_up().await;
-            let formats = self.0.configuration.is_current().then(|| self.formats());
+            self.0.definitions.catch_up().await;
+            let formats = self.0.definitions.is_current().then(|| self.formats());
             formats.ok_or_else(|| {
                 SinkError::retryable("the proxy cannot read the schema registry from the brokers")
             })

@@ -43,8 +43,8 @@ pub(crate) async fn run(buses: &Buses) {
         if current == 0 || current == generation && !is_due {
             continue;
         }
-        configuration.catch_up().await;
-        if !configuration.is_current() {
+        configuration.definitions.catch_up().await;
+        if !configuration.definitions.is_current() {
             continue;
         }
 

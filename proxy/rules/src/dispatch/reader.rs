@@ -90,7 +90,7 @@ pub(super) async fn run(
         let Some(batch) = batch else { break };
 
         // The events must be matched against every rule that was saved before they were published.
-        configuration.catch_up().await;
+        configuration.definitions.catch_up().await;
         let Some(decoder) = router.decoder(batch.records(), &stop).await else { break };
         let is_wanted = {
             let plan = configuration.plan();

@@ -52,7 +52,7 @@ pub(super) async fn until_ms(buses: &Buses, bus: &str, name: &str, queue: &Queue
 pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
     let finishing = async {
         let mut replay = buses.configuration.replay(bus, name)?;
-        let definition = buses.configuration.bus(bus)?;
+        let definition = buses.definitions.bus(bus)?;
 
         // The cached routes may lack queues that were just added, and no reader or copier starts
         // without them.
@@ -112,7 +112,10 @@ async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool> {
     let mut queues = match topic.filter(|topic| archives::has_copies(topic)) {
         None => buses.queues(&replay.bus).await?,
         Some(topic) => {
-            for queue in brokers::queues(backend, configuration.bus(&replay.bus)?.topic()).await? {
+            for queue in
+                brokers::queues(backend, configuration.definitions.bus(&replay.bus)?.topic())
+                    .await?
+            {
                 if !checkpoint::has_passed(backend, &topic, &queue, stored_ms.end).await? {
                     return Ok(false);
                 }

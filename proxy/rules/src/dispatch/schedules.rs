@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use api::{Error, Result};
 use backend::Entry;
+use definitions::keys::{CLAIM, key};
 use events::schedule::{self, Claim, Turn};
 use futures_util::{StreamExt as _, stream};
 use protocol::deliveries::delivery_id;
@@ -24,7 +25,6 @@ use crate::delivery::history;
 use crate::delivery::stored::StoredDelivery;
 use crate::names::{QUEUES, RETRY_TOPIC};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{CLAIM, key};
 
 /// The longest sleep. It limits the time until a changed rule or a clock jump is noticed.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -98,7 +98,7 @@ async fn claim_and_fire(buses: &Buses, compiled: &CompiledRule) -> Result<i64> {
     let record = key(CLAIM, &[&compiled.rule.bus, &compiled.rule.name]);
     let mut own = None;
     loop {
-        let (claimed, revision) = buses.configuration.get::<Claim>(&record)?;
+        let (claimed, revision) = buses.definitions.get::<Claim>(&record)?;
         let claim = match schedule.turn(claimed, clock::now_ms()) {
             Turn::Wait(next_ms) => return Ok(next_ms.unwrap_or(i64::MAX)),
             Turn::Claim(claim) => {
@@ -111,7 +111,7 @@ async fn claim_and_fire(buses: &Buses, compiled: &CompiledRule) -> Result<i64> {
             }
         };
 
-        if !buses.configuration.replace(&record, Some(claim), revision).await? {
+        if !buses.definitions.replace(&record, Some(claim), revision).await? {
             return Ok(clock::now_ms() + CONFLICT_DELAY_MS);
         }
     }

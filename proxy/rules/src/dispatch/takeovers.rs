@@ -205,7 +205,7 @@ impl Share {
             stored.targets.retain(|path| !done.contains(path));
             Ok(Some(stored).filter(|takeover| !takeover.targets.is_empty()))
         };
-        configuration.update(&self.key, remove).await?;
+        configuration.definitions.update(&self.key, remove).await?;
 
         let request =
             DeleteSubscriptionGroup { group_name: self.group.clone(), clean_offset: true };

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use definitions::keys::read;
 use events::rule::{Bus, Rule, follower_group};
 use events::standby::{Copies, HANDOVER, Handover, SOURCE, Source, TAKEOVER, Takeover, rule_path};
 use json::Exact;
@@ -14,7 +15,6 @@ use protocol::record::Record;
 use worker::Queue;
 
 use crate::names::Reader;
-use crate::plan::keys::read;
 
 /// The property of a retry with the highest number of all handovers at the time when it was stored.
 const HANDOVERS: &str = "EB_HANDOVERS";
@@ -32,7 +32,7 @@ pub(crate) struct Standby {
 
 impl Standby {
     /// Applies a changed record of one of the three kinds.
-    pub(super) fn change(&mut self, key: &str, value: Option<Exact>) -> Result<(), String> {
+    pub(super) fn change(&mut self, key: &str, value: Option<Exact>) -> serde_json::Result<()> {
         fn set<T>(all: &mut BTreeMap<String, T>, key: &str, value: Option<T>) {
             match value {
                 Some(value) => all.insert(key.to_owned(), value),

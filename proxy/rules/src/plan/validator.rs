@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use definitions::keys::decode_part;
 use events::event::Event;
 use events::rule::Bus;
 use events::schema::{ERROR_ATTRIBUTE, Enforce, Fault, list};
 use registry::{Formats, Registry, Subject, TopicFormats, Version, check_body, name};
-
-use crate::plan::keys::decode_part;
 
 /// The message property that marks an event as validated when it was published. Messages that
 /// clients send directly to the topic do not have it. Its value selects the format of the event's

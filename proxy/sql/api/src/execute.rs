@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::{Call, Context, Error, Lines, Result};
+use definitions::Definitions;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use remoting::clock;
@@ -42,6 +43,7 @@ type Line = Result<SqlLine, sql::Error>;
 #[derive(Debug)]
 pub(crate) struct State {
     context: Context,
+    definitions: Option<Arc<Definitions>>,
     bridge: Option<Arc<Bridge>>,
     slots: Arc<Semaphore>,
     threads: Arc<Semaphore>,
@@ -50,10 +52,14 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn new(context: Context, bridge: Option<Arc<Bridge>>) -> Self {
+    pub(crate) fn new(
+        context: Context,
+        definitions: Option<Arc<Definitions>>,
+        bridge: Option<Arc<Bridge>>,
+    ) -> Self {
         let [slots, threads] =
             [QUERIES_MAX, QUERIES_MAX + ABANDONED_MAX].map(|it| Arc::new(Semaphore::new(it)));
-        Self { context, bridge, slots, threads, background: OnceCell::new() }
+        Self { context, definitions, bridge, slots, threads, background: OnceCell::new() }
     }
 }
 
@@ -88,13 +94,14 @@ pub(crate) async fn execute(
         |error: std::io::Error| Error::unavailable(format!("cannot start the query: {error}"));
     let background = state.background.get_or_try_init(|| Background::start(cluster)).await;
     let meter = Arc::new(Meter::default());
-    let formats = match &state.bridge {
-        Some(bridge) => bridge.formats().await,
+    let formats = match &state.definitions {
+        Some(definitions) => definitions.current_formats().await,
         None => Arc::default(),
     };
     let source = Arc::new(ClusterSource {
         requests: Arc::new(Requests::new(background.map_err(not_started)?, meter.clone())),
         caller: call.caller,
+        definitions: state.definitions.clone(),
         bridge: state.bridge.clone(),
         without_brokers: request.without_brokers.clone().into(),
         seen: Mutex::default(),

@@ -19,12 +19,13 @@ use std::sync::Arc;
 
 use api::Permission::AnyUser;
 use api::{Context, Routes, Table};
+use definitions::Definitions;
 use rules::Bridge;
 
 /// The routes of this crate. Without the event bridge, queries can read only topics.
 #[rustfmt::skip]
-pub fn routes(context: &Context, bridge: Option<Arc<Bridge>>) -> Table {
-    let mut routes = Routes::new(Arc::new(execute::State::new(context.clone(), bridge)));
+pub fn routes(context: &Context, definitions: Option<Arc<Definitions>>, bridge: Option<Arc<Bridge>>) -> Table {
+    let mut routes = Routes::new(Arc::new(execute::State::new(context.clone(), definitions, bridge)));
     routes.post("/v1/sql", "Run an SQL query over the topics and buses that the user may read", AnyUser, execute::execute)
         .id("runSql")
         .reads();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use admin::scan::QueueRange;
 use admin::topics::KafkaTopic;
 use api::{Caller, Kind, READ};
+use definitions::Definitions;
 use events::event::Event;
 use parking_lot::Mutex;
 use protocol::archives::Part;
@@ -29,6 +30,7 @@ const TAGS_MAX: usize = 1024;
 pub(crate) struct ClusterSource {
     pub(crate) requests: Arc<Requests>,
     pub(crate) caller: Caller,
+    pub(crate) definitions: Option<Arc<Definitions>>,
     pub(crate) bridge: Option<Arc<Bridge>>,
     pub(crate) without_brokers: Arc<[String]>,
     pub(crate) seen: Mutex<Seen>,
@@ -55,7 +57,9 @@ impl Source for ClusterSource {
     fn decoder(&self, table: TableKind, name: &str) -> Option<Arc<dyn Decoder>> {
         let topic = match table {
             TableKind::Topic => self.stored_topic(name).ok()?,
-            TableKind::Bus | TableKind::DeadLetters => self.bridge.as_ref()?.bus_topic(name)?,
+            TableKind::Bus | TableKind::DeadLetters => {
+                self.definitions.as_ref()?.bus_topic(name)?
+            }
             TableKind::Archive => self.archive(name).ok()?.bus_topic,
             TableKind::Deliveries => return None,
         };
@@ -173,7 +177,7 @@ impl ClusterSource {
         let bus_topic = || {
             require(Kind::Bus, name)?;
             let off = || Error::new(ErrorKind::NotFound, "the event bridge of this proxy is off");
-            self.bridge
+            self.definitions
                 .as_ref()
                 .ok_or_else(off)?
                 .bus_topic(name)

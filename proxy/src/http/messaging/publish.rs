@@ -14,7 +14,7 @@ use remoting::http::{Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::request::{bridge, checked, context, error, resource};
+use super::request::{checked, context, definitions, error, resource};
 use crate::proxy::Proxy;
 
 /// The time in which a broker must confirm the message.
@@ -92,12 +92,13 @@ pub(super) async fn publish(
     let mut body = call.request.body.clone();
     let mut schema_id = query.schema_id;
     if let Some(subject) = &query.subject {
-        let encoder = rules::subject_encoder(bridge(&proxy)?, &call.caller, "subject", subject);
+        let encoder =
+            registry_api::subject_encoder(definitions(&proxy)?, &call.caller, "subject", subject);
         schema_id = Some(Box::pin(encoder).await?.id());
     }
     if let Some(schema) = schema_id.map(|id| (id, query.message.clone())) {
-        body = Box::pin(rules::encode_body(
-            bridge(&proxy)?,
+        body = Box::pin(registry_api::encode_body(
+            definitions(&proxy)?,
             &call.caller,
             schema,
             query.prefix != Some(false),

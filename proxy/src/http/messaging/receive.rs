@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use super::new_groups::NewGroups;
 use super::receipt::Receipt;
-use super::request::{bridge, checked, context, error, resource};
+use super::request::{checked, context, definitions, error, resource};
 use crate::proxy::Proxy;
 
 /// While a request waits on a topic with several brokers, it asks each of them within about this time. Waiting at all
@@ -147,7 +147,7 @@ pub(super) async fn receive(
         return Err(Error::invalid("this route takes no body; put its parameters in the query"));
     }
     let (request, wait) = call.query.to_grpc(&proxy, group)?;
-    let bridge = (call.query.decode == Some(true)).then(|| bridge(&proxy)).transpose()?;
+    let definitions = (call.query.decode == Some(true)).then(|| definitions(&proxy)).transpose()?;
     let Popped { messages, reservation: _reservation } =
         poll(&proxy, &new_groups, &call, request, wait)
             .await
@@ -155,10 +155,10 @@ pub(super) async fn receive(
     let is_compressed = |it: &Message| {
         it.system_properties.as_ref().is_some_and(|it| it.body_encoding() == Encoding::Gzip)
     };
-    let formats = match bridge.filter(|_| !messages.is_empty()) {
-        Some(bridge) => Some(
-            bridge
-                .formats()
+    let formats = match definitions.filter(|_| !messages.is_empty()) {
+        Some(definitions) => Some(
+            definitions
+                .current_formats()
                 .await
                 .of_topic(topic, &|it| call.caller.may(api::Kind::Topic, it, api::READ)),
         ),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Error;
+use definitions::Definitions;
 use protocol::grpc::{Code, Resource, Status};
 use proxy_gateway::grpc::context::{Connection, Context};
 use proxy_gateway::grpc::status::Failure;
@@ -83,8 +84,8 @@ fn missing(kind: &str, name: &str) -> Error {
     Error { message, ..error }
 }
 
-/// The event bridge, which has the schema registry.
-pub(super) fn bridge(proxy: &crate::proxy::Proxy) -> Result<&rules::Bridge, Error> {
+/// The stored definitions, which include the schema registry.
+pub(super) fn definitions(proxy: &crate::proxy::Proxy) -> Result<&Arc<Definitions>, Error> {
     let off = || Error::unsupported("schemas need the event bridge, which is off in this proxy");
-    proxy.bridge.as_deref().ok_or_else(off)
+    proxy.subjects.as_ref().map(|subjects| &subjects.definitions).ok_or_else(off)
 }

@@ -12,12 +12,15 @@ use admin::hazard::Hazard;
 use admin::import::{Action, ImportOptions};
 use admin::text::counted;
 use anyhow::{Context as _, Result, bail, ensure};
+use api_types::apply::{self, Counts, Response};
+use api_types::lists::RuleList;
 use clap::Args;
-use serde_json::{Value, json};
+use events::rule::{DEFAULT_BUS, State};
+use serde_json::json;
 
 use super::flows::apply::PendingFlows;
-use super::print::{list, say, text};
-use super::server::{DryRun, JSON, Server, encoded, has_status};
+use super::print::{self, say, text};
+use super::server::{DryRun, JSON, Server, encoded, has_status, read};
 use super::{change, diff};
 use crate::discovery;
 use crate::failure::Failure;
@@ -28,7 +31,7 @@ use crate::progress::Progress;
 use crate::resources::change::Change;
 use crate::resources::entry::{Entry, Lists};
 use crate::resources::kind::{Form, KINDS, Kind, Place};
-use crate::resources::prune::{self, Pruning};
+use crate::resources::prune::Pruning;
 use crate::resources::snapshot::CREATE_PAUSED;
 use crate::resources::stored::{self, Purpose};
 use crate::resources::subjects::{self, Requests};
@@ -84,7 +87,6 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     let (admin, proxy) = connect(args, &common, &files, &wanted).await?;
     let server = &proxy.as_ref().unwrap_or(&args.server).exact();
     let pending = Pending::check(server, args, &mut files, &wanted)?;
-    let mut stored = Lists::default();
     if args.prune {
         let unlisted = Vec::from_iter(
             KINDS.iter().map(|it| it.list).filter(|it| !wanted.has(it) && *it != subjects::LIST),
@@ -93,11 +95,13 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
             let unlisted = unlisted.join(", ");
             notice(&format!("--prune keeps all {unlisted}, because the files have no such list"));
         }
-        stored = stored::load(server, Purpose::Prune, &|it| {
-            proxy.is_some() && prune::needs(&wanted, it)
-        })?;
     }
-    let pruning = Pruning::plan(server, &wanted, &stored)?;
+    let stored;
+    let mut pruning = Pruning::default();
+    if args.prune && proxy.is_some() {
+        stored = stored::load(server, Purpose::Prune, &|it| wanted.has(it.list))?;
+        pruning = Pruning::plan(server, &wanted, &stored)?;
+    }
     let mut brokers = None;
     if let Some(admin) = &admin {
         let options = ImportOptions { prune: args.prune, every_broker: args.every_broker };
@@ -110,9 +114,8 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     let deleted = confirm_plan(&common, &pending.losses, &pruning, brokers.as_ref())?;
     let described = brokers.as_ref().map(BrokerChanges::described).unwrap_or_default();
     if server.is_dry_run() {
-        return Err(
-            dry_run([&described, &pending.planned], pending.flows.plan(server)?, &deleted).into()
-        );
+        let planned = [described, pending.planned].concat();
+        return Err(dry_run(&planned, pending.flows.plan(server)?, &deleted).into());
     }
     progress.label("applying the files");
     let server = &server.accepting(&[&pending.losses[..], &pruning.losses].concat());
@@ -121,30 +124,26 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
         brokers.save().await?;
         describe(&described, "").iter().for_each(|line| notice(line));
     }
-    let mut answer = pending.save(server, &files)?;
+    let Response { mut applied, changes, .. } = pending.save(server, &files)?;
     delete(server, &pruning.deletions)?;
     let skipped_users = brokers.as_ref().map_or(0, BrokerChanges::skipped_users);
     if let Some(brokers) = brokers {
         brokers.finish().await?;
     }
-    let mut applied = answer["applied"].take();
     for kind in KINDS
         .iter()
         .filter(|it| (it.is_of_brokers() || it.list == subjects::LIST) && wanted.has(it.list))
     {
         let skipped = if kind.list == "users" { skipped_users } else { 0 };
-        applied[kind.list] = files.entries(kind.list).count().saturating_sub(skipped).into();
+        let count = files.entries(kind.list).count().saturating_sub(skipped);
+        applied.0.insert(kind.list.to_owned(), count);
     }
     let is_summarized = pending.body.is_some() || admin.is_some() || wanted.has(subjects::LIST);
+    let mut report = json!(applied);
     if is_summarized && server.out.format() != Format::Csv || args.prune {
-        let saved = list(&described["changes"]).chain(list(&answer["changes"])).cloned();
-        let deleted = deleted
-            .iter()
-            .map(|(kind, name)| json!({"kind": kind, "name": name, "change": "delete"}));
-        applied["changes"] = saved.chain(deleted).collect();
+        report["changes"] = json!([described, changes, deleted].concat());
     }
-    let line = summary(&applied);
-    server.out.tell(&applied, || if is_summarized { say(&line) } else { Ok(()) })
+    server.out.tell(&report, || if is_summarized { say(&summary(&applied)) } else { Ok(()) })
 }
 
 /// The brokers and the proxy of one cluster, as far as the files need them.
@@ -182,9 +181,9 @@ async fn connect(
 
 /// The resources of the files that a proxy has validated.
 struct Pending {
-    /// The body for `/v1/apply`, and the response to its dry run.
+    /// The body for `/v1/apply`, and the changes that its dry run has found.
     body: Option<String>,
-    planned: Value,
+    planned: Vec<apply::Change>,
     /// The requests that replace this body, if the route cannot take it.
     singly: Option<Singly>,
     subjects: Requests,
@@ -222,9 +221,8 @@ impl Pending {
         let is_too_large = body.as_ref().is_some_and(|body| body.len() > BODY_BYTES_MAX);
         let mut is_divided = is_too_large && files.are_divisible();
         let planned = match body.as_ref().filter(|_| !is_divided) {
-            None => Ok(Value::Null),
-            Some(body) if server.is_dry_run() => change::dry_run(server, "POST", PATH, JSON, body),
-            Some(body) => server.validate("POST", PATH, JSON, body),
+            None => Ok(Response::default()),
+            Some(body) => server.validate("POST", PATH, JSON, body).and_then(|it| read(&it)),
         };
         // The route needs a super user. Other users may have the permission for each resource.
         is_divided |=
@@ -234,10 +232,14 @@ impl Pending {
             Err(refusal) if has_status(&error, &[403]) => error.context(refusal.to_string()),
             _ => error,
         })?;
-        let mut planned = match &singly {
+        let planned = match &singly {
             Some(singly) => singly.response(),
             None => planned.map_err(|error| files.locate(error))?,
         };
+        // Saving repeats the warnings.
+        if server.is_dry_run() {
+            change::print_warnings(&planned.warnings);
+        }
 
         let mut subjects = Requests::new(wanted, &Lists::default())?;
         let mut of_subjects = subjects.send(server, false);
@@ -248,40 +250,35 @@ impl Pending {
             of_subjects = subjects.send(server, false);
         }
         let of_subjects = of_subjects.map_err(|error| files.locate(error))?;
-        change::warn(&of_subjects);
-        planned["changes"] =
-            list(&of_subjects["changes"]).chain(list(&planned["changes"])).cloned().collect();
+        change::print_warnings(&of_subjects.warnings);
         warn_of_enabled_rules(server, files)?;
-        let losses = match &singly {
-            Some(singly) => [flows.losses(), singly.losses.clone()].concat(),
-            None => [flows.losses(), super::archive::losses(&planned)].concat(),
-        };
+        let losses = [flows.losses(), planned.losses].concat();
+        let planned = [of_subjects.changes, planned.changes].concat();
         Ok(Self { body, planned, singly, subjects, flows, paused, losses })
     }
 
     /// Returns the response of `/v1/apply`, with the number of flows.
-    fn save(&self, server: &Server, files: &Files) -> Result<Value> {
+    fn save(&self, server: &Server, files: &Files) -> Result<Response> {
         let of_subjects = self.subjects.send(server, true)?;
-        describe(&of_subjects, "").iter().for_each(|line| notice(line));
+        describe(&of_subjects.changes, "").iter().for_each(|line| notice(line));
         // The requests below keep the state of an existing flow or mirror.
         for (kind, entry) in &self.paused {
             Change::new(kind, Action::Create, entry).send(server)?;
         }
-        let mut answer = json!({"applied": {}, "changes": []});
+        let mut answer = Response::default();
         if let Some(body) = &self.body {
             answer = match &self.singly {
                 Some(singly) => singly.save(server)?,
-                None => {
-                    server.ask("POST", PATH, JSON, body).map_err(|error| files.locate(error))?
-                }
+                None => read(
+                    &server.ask("POST", PATH, JSON, body).map_err(|error| files.locate(error))?,
+                )?,
             };
-            describe(&answer, "").iter().for_each(|line| notice(line));
-            change::warn(&answer);
+            describe(&answer.changes, "").iter().for_each(|line| notice(line));
+            change::print_warnings(&answer.warnings);
         }
-        answer["changes"] =
-            list(&of_subjects["changes"]).chain(list(&answer["changes"])).cloned().collect();
+        answer.changes.splice(0..0, of_subjects.changes);
         if let Some(count) = self.flows.save(server)? {
-            answer["applied"]["flows"] = count.into();
+            answer.applied.0.insert("flows".to_owned(), count);
         }
         Ok(answer)
     }
@@ -341,9 +338,9 @@ fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
 }
 
 /// The number of applied resources of each kind.
-fn summary(applied: &Value) -> String {
+fn summary(applied: &Counts) -> String {
     const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects roles quotas";
-    let part = |key: &str| match (key, applied[key].as_u64()?) {
+    let part = |key: &str| match (key, *applied.0.get(key)?) {
         ("webhooks", 0) => None,
         ("webhooks", 1) => Some("1 webhook source".to_owned()),
         ("buses", 1) => Some("1 bus".to_owned()),
@@ -354,15 +351,21 @@ fn summary(applied: &Value) -> String {
     format!("applied: {}", Vec::from_iter(COUNTS.split(' ').filter_map(part)).join(", "))
 }
 
-/// A line for each resource that a response creates or updates, followed by the fields that differ.
-pub(super) fn describe(response: &Value, tense: &str) -> Vec<String> {
+/// A line for each resource that changes, followed by the fields that differ.
+pub(super) fn describe(changes: &[apply::Change], tense: &str) -> Vec<String> {
     let mut lines = Vec::new();
-    for change in list(&response["changes"]).filter(|it| it["change"] != "none") {
-        let [kind, name, verb] = ["kind", "name", "change"].map(|field| text(&change[field]));
-        lines.push(format!("{kind} `{name}` {tense}{verb}d"));
-        if verb == "update" {
+    for apply::Change { kind, name, change, before, after } in changes {
+        let verb = match change {
+            apply::Action::Create => "created",
+            apply::Action::Update => "updated",
+            apply::Action::Delete => "deleted",
+            apply::Action::None => continue,
+        };
+        lines.push(format!("{kind} `{name}` {tense}{verb}"));
+
+        if *change == apply::Action::Update {
             let [before, after] =
-                ["before", "after"].map(|side| words::shown(&kind, &change[side]));
+                [before, after].map(|side| words::shown(kind, &side.clone().unwrap_or_default()));
             let fields = diff::lines(&before, &after);
             lines.extend(if fields.is_empty() {
                 vec!["  a secret differs".to_owned()]
@@ -374,10 +377,9 @@ pub(super) fn describe(response: &Value, tense: &str) -> Vec<String> {
     lines
 }
 
-fn dry_run(planned: [&Value; 2], of_flows: Vec<String>, deleted: &[(String, String)]) -> DryRun {
-    let mut details = planned.map(|it| describe(it, "would be ")).concat();
-    details.extend(of_flows);
-    details.extend(deleted.iter().map(|(kind, name)| format!("{kind} `{name}` would be deleted")));
+fn dry_run(planned: &[apply::Change], of_flows: Vec<String>, deleted: &[apply::Change]) -> DryRun {
+    let mut details =
+        [describe(planned, "would be "), of_flows, describe(deleted, "would be ")].concat();
     details = details.iter().map(|line| names::shown(line)).collect();
     let count =
         |verb: &str| details.iter().filter(|it| it.contains(&format!("` would be {verb}"))).count();
@@ -386,25 +388,27 @@ fn dry_run(planned: [&Value; 2], of_flows: Vec<String>, deleted: &[(String, Stri
     DryRun { action, details }
 }
 
-/// Asks once for the deletions, the hazards and all data that would be dropped. Returns the kind and name of each deletion.
+/// Asks once for the deletions, the hazards and all data that would be dropped. Returns the deletions.
 fn confirm_plan(
     common: &Common,
     losses: &[String],
     pruning: &Pruning<'_>,
     brokers: Option<&BrokerChanges>,
-) -> Result<Vec<(String, String)>> {
+) -> Result<Vec<apply::Change>> {
+    let deletion = |kind: &str, name| apply::Change::plain(kind, name, apply::Action::Delete);
     let mut deleted =
-        Vec::from_iter(pruning.deletions.iter().map(|it| (it.kind.name.to_owned(), it.name())));
+        Vec::from_iter(pruning.deletions.iter().map(|it| deletion(it.kind.name, it.name())));
     let mut losses = [losses, &pruning.losses].concat();
     let mut actions = Vec::new();
     if let Some(brokers) = brokers {
-        deleted.extend(brokers.deletions.iter().map(|it| (it.kind.name(), it.name.clone())));
+        deleted
+            .extend(brokers.deletions.iter().map(|it| deletion(&it.kind.name(), it.name.clone())));
         losses.extend(brokers.losses());
     }
     if !deleted.is_empty() && !common.dry_run {
-        deleted
-            .iter()
-            .for_each(|(kind, name)| notice(&format!("{kind} `{name}` is not in the files")));
+        for apply::Change { kind, name, .. } in &deleted {
+            notice(&format!("{kind} `{name}` is not in the files"));
+        }
         actions.push(format!("delete these {} resources", deleted.len()));
     }
     if !losses.is_empty() {
@@ -428,22 +432,20 @@ fn confirm(common: &Common, actions: &[String], hazards: &[Hazard]) -> Result<()
 
 /// Warns about the paused and disabled rules that the files would enable.
 fn warn_of_enabled_rules(server: &Server, files: &Files) -> Result<()> {
-    let mut by_bus: HashMap<&str, HashMap<String, Value>> = HashMap::new();
+    let mut by_bus: HashMap<&str, HashMap<String, State>> = HashMap::new();
     let mut resumed = Vec::new();
     for rule in files.entries("rules") {
-        let bus = rule["bus"].as_str().unwrap_or("default");
+        let bus = rule["bus"].as_str().unwrap_or(DEFAULT_BUS);
         let name = text(&rule["name"]);
         if !by_bus.contains_key(bus) {
-            let listed =
-                server.existing(&format!("/v1/buses/{}/rules", encoded(bus)))?.unwrap_or_default();
-            by_bus.insert(
-                bus,
-                list(&listed["rules"]).map(|it| (text(&it["name"]), it.clone())).collect(),
-            );
+            let listed = server.existing(&format!("/v1/buses/{}/rules", encoded(bus)))?;
+            let listed = listed.as_ref().map(read::<RuleList>).transpose()?;
+            let stored = listed.into_iter().flat_map(|list| list.rules);
+            by_bus.insert(bus, stored.map(|rule| (rule.name, rule.state)).collect());
         }
-        let Some(before) = by_bus[bus].get(&name) else { continue };
-        if before["state"] != "enabled" && rule["state"].is_null() {
-            resumed.push(format!("{name} ({})", text(&before["state"])));
+        let Some(&before) = by_bus[bus].get(&name) else { continue };
+        if before != State::Enabled && rule["state"].is_null() {
+            resumed.push(format!("{name} ({})", print::words(before)));
         }
     }
     if !resumed.is_empty() {
@@ -461,7 +463,7 @@ mod tests {
 
     #[test]
     fn the_summary_counts_in_singular_and_plural() {
-        let applied = json!({"buses": 1, "rules": 2, "users": 1});
+        let applied = read(&json!({"buses": 1, "rules": 2, "users": 1})).unwrap();
         assert_eq!(summary(&applied), "applied: 1 bus, 2 rules, 1 user");
     }
 }

@@ -38,8 +38,12 @@ pub(super) fn dry_run(
 
 /// Prints the warnings in a proxy's response.
 pub(crate) fn warn(response: &Value) {
-    for warning in list(&response["warnings"]) {
-        notice(&format!("warning: {}", text(warning)));
+    print_warnings(&Vec::from_iter(list(&response["warnings"]).map(text)));
+}
+
+pub(super) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        notice(&format!("warning: {warning}"));
     }
 }
 

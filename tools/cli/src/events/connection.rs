@@ -3,14 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api_types::lists::ConnectionList;
 use clap::{Args, Subcommand};
 use events::rule::Auth;
+use remoting::clock;
 use serde_json::{Value, json};
 
 use super::change::Resource;
 use super::flags::{json_of, read_text};
-use super::print::{text, time};
-use super::server::Server;
+use super::print::text;
+use super::server::{Server, read};
 
 /// The fields of a connection's `tls`. In a file for `ferromq apply`, `NAMEFile` names a file with the field's value.
 const TLS_FIELDS: [&str; 3] = ["authority", "certificate", "privateKey"];
@@ -63,10 +65,12 @@ pub(super) fn run(server: &Server, command: ConnectionCommand) -> Result<()> {
     match command {
         ConnectionCommand::List => {
             let answer = server.get("/v1/connections?visible=true")?;
-            let row = |one: &Value| {
-                [text(&one["name"]), text(&one["auth"]["type"]), time(&one["createdMs"])]
-            };
-            server.out.table(["CONNECTION", "TYPE", "CREATED"], &answer["connections"], row)
+            let ConnectionList { connections } = read(&answer)?;
+            let rows = connections.into_iter().map(|connection| {
+                let kind = connection.auth.kind().name().to_owned();
+                [connection.name, kind, clock::rfc3339(connection.created_ms)]
+            });
+            server.out.listing(["CONNECTION", "TYPE", "CREATED"], &answer["connections"], rows)
         }
         ConnectionCommand::Show { name } => server.out.show(&server.get(&resource(&name).path)?),
         ConnectionCommand::Create(settings) | ConnectionCommand::Update(settings) => {

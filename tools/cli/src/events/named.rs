@@ -20,7 +20,16 @@ pub(super) fn table<const N: usize>(
     items: &Value,
     row: impl Fn(&Value) -> [String; N],
 ) -> Result<()> {
-    let mut rows = Vec::from_iter(list(items).map(row));
+    listing(server, head, items, list(items).map(row).collect())
+}
+
+/// Like [`table`], for rows that were made from the types of the response.
+pub(super) fn listing<const N: usize>(
+    server: &Server,
+    head: [&str; N],
+    items: &Value,
+    mut rows: Vec<[String; N]>,
+) -> Result<()> {
     let cells = rows.iter_mut().flat_map(|row| row.iter_mut().zip(head));
     let named = cells.filter(|(_, heading)| NAME_COLUMNS.contains(heading));
     show(server, named.map(|(cell, _)| cell).collect());

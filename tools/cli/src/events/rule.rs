@@ -1,13 +1,15 @@
 //! The commands for rules and their targets.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api_types::lists::{BusList, RuleList};
 use clap::{Args, Subcommand};
+use events::rule::Rule;
 use serde_json::{Map, Value, json};
 
 use super::change::{self, Resource};
 use super::flags::{OnBus, Since, with_pattern};
 use super::print::{list, say, text};
-use super::server::{JSON, Server, encoded, has_status};
+use super::server::{JSON, Server, encoded, has_status, read};
 use super::{archive, merge, numbers};
 use crate::failure::Failure;
 use crate::names;
@@ -475,10 +477,9 @@ fn target_of<'r>(rule: &'r Value, name: &str) -> Option<&'r Value> {
 
 /// The rules of all buses that the user may read. Returns `refusal` if there is no such bus.
 fn readable_rules(server: &Server, refusal: anyhow::Error) -> Result<Value> {
-    let buses = server.get("/v1/buses?visible=true").unwrap_or_default();
     let mut answers = Vec::new();
-    for bus in list(&buses["buses"]) {
-        match server.get(&format!("/v1/buses/{}/rules", text(&bus["name"]))) {
+    for bus in visible_buses(server) {
+        match server.get(&format!("/v1/buses/{bus}/rules")) {
             Err(error) if has_status(&error, &[403]) => {}
             answer => answers.push(answer?),
         }
@@ -487,7 +488,13 @@ fn readable_rules(server: &Server, refusal: anyhow::Error) -> Result<Value> {
         return Err(refusal);
     }
     let rules = Vec::from_iter(answers.iter().flat_map(|it| list(&it["rules"])).cloned());
-    Ok(json!({ "rules": rules }))
+    Ok(json!({"total": rules.len(), "rules": rules}))
+}
+
+/// The names of the buses that the user may see; none if they cannot be listed.
+fn visible_buses(server: &Server) -> Vec<String> {
+    let listed = server.get("/v1/buses?visible=true").and_then(|it| read::<BusList>(&it));
+    listed.into_iter().flat_map(|list| list.buses).map(|bus| bus.name).collect()
 }
 
 fn list_rules(server: &Server, base: &str) -> Result<()> {
@@ -498,31 +505,34 @@ fn list_rules(server: &Server, base: &str) -> Result<()> {
         }
         answer => (answer?, false),
     };
-    let row = |rule: &Value| {
-        let targets: Vec<String> = list(&rule["targets"]).map(|one| text(&one["name"])).collect();
-        let filter = FILTERS.iter().find_map(|name| rule.get(name));
-        let filter = match (filter, rule["schedule"].as_str()) {
+    let RuleList { rules, .. } = read(&answer)?;
+    let row = |rule: &Rule| {
+        let targets = Vec::from_iter(rule.targets.iter().map(|target| target.name.as_str()));
+        let written = [&rule.expr, &rule.cesql, &rule.sql, &rule.tags].into_iter().flatten().next();
+        let filter = rule.pattern.as_ref().map(text).or_else(|| written.cloned());
+        let filter = match (filter, &rule.schedule) {
             (None, None) => "all events".to_owned(),
-            (None, Some(schedule)) => schedule.to_owned(),
-            (Some(filter), None) => text(filter),
-            (Some(filter), Some(schedule)) => format!("{schedule} or {}", text(filter)),
+            (None, Some(schedule)) => schedule.clone(),
+            (Some(filter), None) => filter,
+            (Some(filter), Some(schedule)) => format!("{schedule} or {filter}"),
         };
-        [text(&rule["name"]), text(&rule["state"]), targets.join(" "), filter]
+        [rule.name.clone(), super::print::words(rule.state), targets.join(" "), filter]
     };
     if has_all_buses {
         let head = ["BUS", "RULE", "STATE", "TARGETS", "FILTER"];
-        return server.out.table(head, &answer["rules"], |rule: &Value| {
+        let rows = rules.iter().map(|rule| {
             let [name, state, targets, filter] = row(rule);
-            [text(&rule["bus"]), name, state, targets, filter]
+            [rule.bus.clone(), name, state, targets, filter]
         });
+        return server.out.listing(head, &answer["rules"], rows);
     }
-    server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)?;
+    let head = ["RULE", "STATE", "TARGETS", "FILTER"];
+    server.out.listing(head, &answer["rules"], rules.iter().map(row))?;
 
     // Rules are listed for one bus, which a new user does not expect.
-    if list(&answer["rules"]).next().is_none() && server.out.format().is_for_people() {
-        let buses = server.get("/v1/buses?visible=true").unwrap_or_default();
-        let names = list(&buses["buses"]).map(|bus| text(&bus["name"]));
-        let others = Vec::from_iter(names.filter(|name| base != format!("/v1/buses/{name}")));
+    if rules.is_empty() && server.out.format().is_for_people() {
+        let mut others = visible_buses(server);
+        others.retain(|name| base != format!("/v1/buses/{name}"));
         if !others.is_empty() {
             let others = others.join(", ");
             crate::terminal::notice(&format!(

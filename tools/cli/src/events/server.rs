@@ -467,7 +467,7 @@ impl Server {
     }
 
     /// Sends a POST request that changes nothing, so `--dry-run` does not stop it.
-    pub(super) fn query(&self, path: &str, body: &str) -> Result<Value> {
+    pub(crate) fn query(&self, path: &str, body: &str) -> Result<Value> {
         self.exchange("POST", path, JSON, body)
     }
 

@@ -37,8 +37,8 @@ const CATALOG: Kind = Kind {
 /// The kinds in the order of saving. A resource refers only to those of earlier kinds, so deletions go backwards.
 #[rustfmt::skip]
 pub(crate) static KINDS: [Kind; 19] = [
-    Kind { name: "topic", list: "topics", place: Place::Brokers(setup::Kind::Topic), is_referred: true, ..BROKERS },
-    Kind { name: "group", list: "groups", place: Place::Brokers(setup::Kind::Group), is_referred: true, ..BROKERS },
+    Kind { name: "topic", list: "topics", place: Place::Brokers(setup::Kind::Topic), ..BROKERS },
+    Kind { name: "group", list: "groups", place: Place::Brokers(setup::Kind::Group), ..BROKERS },
     Kind { name: "user", list: "users", place: Place::Brokers(setup::Kind::User), ..BROKERS },
     Kind { name: "role", list: "roles", place: Place::Brokers(setup::Kind::Role), ..BROKERS },
     Kind { name: "quota", list: "quotas", place: Place::Brokers(setup::Kind::Quota), ..BROKERS },
@@ -46,7 +46,7 @@ pub(crate) static KINDS: [Kind; 19] = [
     Kind { name: "connection", list: "connections", form: Form::Absent, is_referred: true, ..PROXY },
     Kind { name: "destination", list: "destinations", is_referred: true, ..PROXY },
     Kind { name: "subject", list: "subjects", has_details: true, ..PROXY },
-    Kind { name: "schema", list: "schemas", identity: &["bus", "type"], keeps_order: true, has_details: true,
+    Kind { name: "schema", list: "schemas", identity: &["bus", "type"], keeps_order: true, has_details: true, is_referred: true,
         maintained: &["createdMs", "id", "modifiedMs", "version", "versions"], permission: Some("to read their bus"), ..OF_BUS },
     Kind { name: "rule", list: "rules", ..OF_BUS },
     Kind { name: "webhook", list: "webhooks", ..OF_BUS },
@@ -75,7 +75,7 @@ pub(crate) struct Kind {
     pub(crate) maintained: &'static [&'static str],
     /// Whether the order of keys is part of a definition.
     pub(crate) keeps_order: bool,
-    /// Whether other resources refer to this kind, in a field with the kind's name.
+    /// Whether a proxy refuses to delete such a resource while another one uses it.
     pub(crate) is_referred: bool,
     /// Whether each resource has fields that its list omits.
     pub(crate) has_details: bool,

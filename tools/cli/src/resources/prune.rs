@@ -1,12 +1,12 @@
 //! Finds the stored resources that `--prune` deletes.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use admin::import::Action;
 use admin::setup;
 use anyhow::{Context as _, Result};
+use api_types::dependents::{Id, InUse, Request, Response};
 use events::rule::DEFAULT_BUS;
-use protocol::naming::Name;
 use serde_json::Value;
 
 use super::change::Change;
@@ -14,8 +14,9 @@ use super::entry::Lists;
 use super::kind::{KINDS, Kind, Place};
 use super::subjects;
 use crate::events::change::warn;
+use crate::events::numbers;
 use crate::events::print::{list, text};
-use crate::events::server::{Server, has_status};
+use crate::events::server::{Server, has_status, read};
 use crate::terminal::notice;
 
 /// The deletions of a proxy's resources.
@@ -24,15 +25,8 @@ pub(crate) struct Pruning<'a> {
     pub(crate) deletions: Vec<Change<'a>>,
     /// The undelivered events, state and dead letters that the deletions drop.
     pub(crate) losses: Vec<String>,
-    /// The kinds and names that the remaining resources refer to.
-    used: HashSet<(&'static str, String)>,
-}
-
-/// Whether [`Pruning::plan`] needs the stored resources of a kind, to delete them or to follow their references.
-pub(crate) fn needs(wanted: &Lists, kind: &Kind) -> bool {
-    let can_refer = kind.place != Place::Catalog && kind.name != "connection";
-    wanted.has(kind.list)
-        || can_refer && KINDS.iter().any(|it| it.is_referred && wanted.has(it.list))
+    /// The objects that the remaining resources use.
+    used: BTreeMap<Id, InUse>,
 }
 
 /// Whether this is the caller's own user, without which the rest of the command would fail. Prints a notice if so.
@@ -59,87 +53,69 @@ impl<'a> Pruning<'a> {
             wanted.of("types").filter_map(|it| it.1.declared_schema()).collect();
         let listed = wanted.of(subjects::LIST).map(|it| subjects::key_of(it.0));
         declared.extend(listed.filter(|it| it.0 == "bus").map(|it| it.1));
-        if wanted.has(subjects::LIST) && !stored.0.is_empty() {
+        if wanted.has(subjects::LIST) {
             notice(
                 "--prune keeps all subjects, because producers register them too; use `ferromq schema delete --subject`",
             );
         }
-        for kind in KINDS.iter().rev().filter(|it| it.list != subjects::LIST) {
-            wanted.of(kind.list).for_each(|(_, entry)| plan.keep(kind, &entry.fields));
+
+        let mut unlisted = Vec::new();
+        for kind in KINDS.iter().rev().filter(|it| it.list != subjects::LIST && wanted.has(it.list))
+        {
             for (name, entry) in stored.of(kind.list) {
-                if wanted.get(kind.list, name).is_some() {
-                    // The proxy chooses the topic of a bus if the file names none.
-                    if kind.name == "bus" {
-                        plan.keep(kind, &entry.fields);
-                    }
-                } else if !wanted.has(kind.list)
+                let is_kept = wanted.get(kind.list, name).is_some()
                     || kind.name == "schema" && declared.contains(name)
-                    || kind.name == "bus" && name == DEFAULT_BUS
-                    || plan.keeps_used(kind.name, name)
-                {
-                    plan.keep(kind, &entry.fields);
-                } else {
-                    let deletion = Change::new(kind, Action::Delete, entry);
-                    let losses = losses(server, &deletion);
-                    plan.losses.extend(losses.with_context(|| format!("{} `{name}`", kind.name))?);
-                    plan.deletions.push(deletion);
+                    || kind.name == "bus" && name == DEFAULT_BUS;
+                if !is_kept {
+                    unlisted.push(Change::new(kind, Action::Delete, entry));
                 }
+            }
+        }
+
+        plan.used = in_use(server, wanted, &unlisted)?;
+        for deletion in unlisted {
+            let (kind, name) = (deletion.kind.name, deletion.name());
+            if !plan.keeps_used(kind, &name) {
+                let losses = losses(server, &deletion);
+                plan.losses.extend(losses.with_context(|| format!("{kind} `{name}`"))?);
+                plan.deletions.push(deletion);
             }
         }
         Ok(plan)
     }
 
     /// Whether a remaining resource refers to this one. Prints a notice if so.
-    pub(crate) fn keeps_used(&self, kind: &'static str, name: &str) -> bool {
-        let is_used = self.used.contains(&(kind, name.to_owned()));
-        if is_used {
-            notice(&format!("--prune keeps the {kind} `{name}`, because it is in use"));
-        }
-        is_used
-    }
-
-    fn keep(&mut self, kind: &Kind, resource: &Value) {
-        if kind.name == "bus" && resource["topic"].is_null() {
-            self.used.insert(("topic", kind.name_of(resource)));
-        }
-        // Declarations only describe other resources.
-        if kind.place != Place::Catalog {
-            self.add_uses(resource);
-        }
-    }
-
-    /// Adds the resources that a value names at any depth.
-    fn add_uses(&mut self, value: &Value) {
-        for kind in KINDS.iter().filter(|kind| kind.is_referred) {
-            // A source can have a list of names, a target can have a constant, and YAML reads some names as numbers.
-            let named = &value[kind.name];
-            let constant = (named["form"] == "CONSTANT").then(|| &named["value"]);
-            let names = list(named)
-                .chain([named])
-                .chain(constant)
-                .filter(|it| it.is_string() || it.is_number());
-            let stored = names.flat_map(|name| stored_names(kind.name, text(name)));
-            self.used.extend(stored.map(|name| (kind.name, name)));
-        }
-        // A side of a mirror names the connection with its client certificate.
-        let certificate = value["certificate"].as_str().filter(|_| value["site"].is_string());
-        self.used.extend(certificate.map(|name| ("connection", name.to_owned())));
-        let fields = value.as_object().into_iter().flat_map(|it| it.values());
-        fields.chain(list(value)).for_each(|inner| self.add_uses(inner));
+    pub(crate) fn keeps_used(&self, kind: &str, name: &str) -> bool {
+        let Some(in_use) = self.used.get(&Id::new(kind, name)) else { return false };
+        notice(&format!("--prune keeps the {kind} `{name}`, because {in_use}"));
+        true
     }
 }
 
-/// The names under which a resource may be stored. A definition can give a topic or group its Kafka name.
-fn stored_names(kind: &str, written: String) -> Vec<String> {
-    let parsed = match kind {
-        "topic" => Name::topic(&written).ok(),
-        "group" => Name::group(&written).ok(),
-        _ => None,
-    };
-    let Some(name) = parsed else { return vec![written] };
+/// Asks the proxy which resources stay in use once the files are applied and the `unlisted` ones are deleted.
+fn in_use(server: &Server, wanted: &Lists, unlisted: &[Change<'_>]) -> Result<BTreeMap<Id, InUse>> {
+    let with_topics_and_groups = wanted.has("topics") || wanted.has("groups");
+    if !with_topics_and_groups && !unlisted.iter().any(|it| it.kind.is_referred) {
+        return Ok(BTreeMap::new());
+    }
 
-    let bus_topic = name.bus_topic().filter(|_| kind == "topic");
-    bus_topic.into_iter().chain([name.into_stored()]).collect()
+    let delete = unlisted.iter().map(|it| Id::new(it.kind.name, it.name())).collect();
+    let mut request = Request { delete, with_topics_and_groups, ..Request::default() };
+    // Connections, subjects and declarations use no other resource. Like the text of a schema, they can be large.
+    let can_refer = |kind: &&Kind| {
+        matches!(kind.place, Place::Proxy | Place::Bus)
+            && !["connection", "subject"].contains(&kind.name)
+    };
+    for kind in KINDS.iter().filter(can_refer) {
+        let entries =
+            wanted.of(kind.list).map(|(_, entry)| numbers::parse(&entry.without(&["schema"])));
+        request.save.insert(kind.list.to_owned(), entries.collect::<Result<_, _>>()?);
+    }
+
+    let response = server.query("/v1/dependents", &serde_json::to_string(&request)?);
+    let Response { in_use } =
+        read(&response.context("cannot find the resources that are in use")?)?;
+    Ok(in_use.into_iter().map(|it| (it.id.clone(), it)).collect())
 }
 
 fn losses(server: &Server, deletion: &Change<'_>) -> Result<Vec<String>> {
@@ -154,20 +130,4 @@ fn losses(server: &Server, deletion: &Change<'_>) -> Result<Vec<String>> {
         warn(&planned);
     }
     Ok(list(&planned["losses"]).map(text).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_topic_or_group_is_in_use_under_its_kafka_name_too() {
-        let mut pruning = Pruning::default();
-        pruning.add_uses(&serde_json::json!({"from": {"topic": ["a.t"], "group": "a.g"}}));
-
-        for (kind, stored) in [("topic", "a%t"), ("topic", "a|t"), ("group", "a%g")] {
-            assert!(pruning.keeps_used(kind, stored), "{stored}");
-        }
-        assert!(!pruning.keeps_used("group", "a|g"));
-    }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use anyhow::{Result, ensure};
+use api_types::apply::{Action, Response};
 use events::schema::exact_id;
 use json::Exact;
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 use super::entry::{Entry, Lists, elements};
 use crate::events::numbers;
 use crate::events::print::{list, text};
-use crate::events::server::{JSON, Server, has_status};
+use crate::events::server::{JSON, Server, has_status, read};
 use crate::terminal::notice;
 
 pub(crate) const LIST: &str = "subjects";
@@ -133,7 +134,7 @@ impl Requests {
     }
 
     /// Validates or saves the subjects. The result has the `changes` and `warnings` of `/v1/apply`.
-    pub(crate) fn send(&self, server: &Server, is_saved: bool) -> Result<Value> {
+    pub(crate) fn send(&self, server: &Server, is_saved: bool) -> Result<Response> {
         let mut changes = BTreeMap::new();
         let mut warnings = Vec::new();
         for (body, is_complete) in &self.0 {
@@ -148,16 +149,16 @@ impl Requests {
                 );
                 continue;
             }
-            let answer = answer?;
-            for change in list(&answer["changes"]) {
-                let known = changes.entry(text(&change["name"])).or_insert_with(|| change.clone());
-                if known["change"] == "none" {
-                    known.clone_from(change);
+            let answer: Response = read(&answer?)?;
+            for change in answer.changes {
+                let known = changes.entry(change.name.clone()).or_insert_with(|| change.clone());
+                if known.change == Action::None {
+                    *known = change;
                 }
             }
-            warnings.extend(list(&answer["warnings"]).cloned());
+            warnings.extend(answer.warnings);
         }
-        Ok(json!({"changes": Vec::from_iter(changes.into_values()), "warnings": warnings}))
+        Ok(Response { changes: changes.into_values().collect(), warnings, ..Response::default() })
     }
 }
 

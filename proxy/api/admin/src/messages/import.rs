@@ -33,7 +33,7 @@ pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result
     let drafts = drafts.map_err(|error| Error::unavailable(error.to_string()))??;
     let count = drafts.len();
     let bytes = drafts.iter().map(|draft| draft.body.len()).sum();
-    if let Some(mut check) = state.bridge.as_ref().and_then(|it| it.0.send_check(call.dry_run)) {
+    if let Some(mut check) = state.subjects.as_ref().and_then(|it| it.send_check(call.dry_run)) {
         for (index, draft) in drafts.iter().enumerate() {
             let stored =
                 properties::encode(draft.properties.iter().map(|(name, it)| (&**name, &**it)));
@@ -48,7 +48,7 @@ pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result
         }
     }
     let mut plan = state.context.admin()?.plan_message_import(call.param("topic"), drafts).await?;
-    plan.is_checked = state.bridge.is_some();
+    plan.is_checked = state.subjects.is_some();
     let ignored_properties = plan.ignored.iter().cloned().collect();
     let mut answer = Imported { count, bytes, ids: Vec::new(), unconfirmed: 0, ignored_properties };
     if call.dry_run {
@@ -85,13 +85,13 @@ async fn serializers(state: &State, call: &Call<ImportQuery>) -> Result<Serializ
     let mut encoders = [None, None];
     for (index, parameter, name) in [(0, "subject", subject), (1, "keySubject", key_subject)] {
         let Some(name) = name else { continue };
-        let (bridge, _) = state.bridge.as_ref().ok_or_else(|| {
+        let definitions = state.definitions().ok_or_else(|| {
             Error::unsupported(
                 "this proxy has no schema registry, because its event bridge is switched off",
             )
         })?;
         encoders[index] =
-            Some(rules::subject_encoder(bridge, &call.caller, parameter, name).await?);
+            Some(registry_api::subject_encoder(definitions, &call.caller, parameter, name).await?);
     }
     let [value, key] = encoders;
     Ok(Serializers { value, message: message.clone(), key, key_format })

@@ -6,9 +6,11 @@ use std::time::Duration;
 use admin::locate::Located;
 use admin::topics::KafkaTopic;
 use api::{Call, Caller, Context, Error, Kind, Permission, READ, Result};
+use definitions::Definitions;
 use flow_api::Flows;
 use protocol::name::DEAD_LETTER_PREFIX;
 use registry::TopicFormats;
+use registry_api::Subjects;
 use remoting::http::StatusCode;
 use rules::{Bridge, DeadLetterIndex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -24,6 +26,7 @@ const PARTITIONS_WAIT_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) context: Context,
+    pub(crate) subjects: Option<Arc<Subjects>>,
     pub(crate) bridge: Option<(Arc<Bridge>, DeadLetterIndex)>,
     pub(crate) flows: Option<Arc<Flows>>,
     pub(crate) searches: Slots,
@@ -57,11 +60,13 @@ impl Slots {
 impl State {
     pub(crate) fn new(
         context: Context,
+        subjects: Option<Arc<Subjects>>,
         bridge: Option<Arc<Bridge>>,
         flows: Option<Arc<Flows>>,
     ) -> Self {
         Self {
             context,
+            subjects,
             bridge: bridge.map(|bridge| (bridge.clone(), DeadLetterIndex::new(&bridge))),
             flows,
             searches: Slots::new("concurrent searches", 4),
@@ -70,9 +75,14 @@ impl State {
         }
     }
 
+    /// `None` if the event bridge is off.
+    pub(crate) fn definitions(&self) -> Option<&Arc<Definitions>> {
+        self.subjects.as_ref().map(|subjects| &subjects.definitions)
+    }
+
     /// The binary formats of the topic in a route's path.
     pub(crate) async fn formats(&self, topic: &str, caller: &Caller) -> Option<TopicFormats> {
-        let formats = self.bridge.as_ref()?.0.formats().await;
+        let formats = self.definitions()?.current_formats().await;
         Some(formats.of_topic(topic, &|origin| caller.may(Kind::Topic, origin, READ)))
     }
 

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use protocol::body::{HeldState, RecordedDelivery};
 use protocol::properties::name::RETRY_TOPIC;
 use protocol::record::Record;
-use rules::{AttemptOutcome, Bridge, RuleTrace};
+use rules::{AttemptOutcome, RuleTrace};
 use tokio::time::timeout;
 
 use crate::messages::state::State;
@@ -52,7 +52,7 @@ pub(crate) async fn trace(state: Arc<State>, call: Call) -> Result<Json<MessageT
     let stored = Stored { broker: &located.broker.name, record: &record, body: &body, caller };
     let (of_groups, of_rules, of_flows) = tokio::join!(
         Box::pin(admin.trace_groups(&located, &is_wanted)),
-        stored.in_rules(state.bridge.as_ref().map(|(bridge, _)| &**bridge)),
+        stored.in_rules(&state),
         stored.in_flows(state.flows.as_deref(), &flows),
     );
     match of_groups {
@@ -97,15 +97,14 @@ struct Stored<'a> {
 }
 
 impl Stored<'_> {
-    async fn in_rules(
-        &self,
-        bridge: Option<&Bridge>,
-    ) -> Vec<(String, Result<Vec<RuleTrace>, String>)> {
-        let (Some(bridge), mut traces) = (bridge, Vec::new()) else { return Vec::new() };
-        for bus in bridge.bus_names() {
-            if bridge.bus_topic(&bus).as_deref() == Some(self.record.topic)
-                && self.caller.may(Kind::Bus, &bus, READ)
-            {
+    async fn in_rules(&self, state: &State) -> Vec<(String, Result<Vec<RuleTrace>, String>)> {
+        let (Some(definitions), Some((bridge, _))) = (state.definitions(), &state.bridge) else {
+            return Vec::new();
+        };
+        let mut traces = Vec::new();
+        for bus in definitions.buses() {
+            if bus.topic() == self.record.topic && self.caller.may(Kind::Bus, &bus.name, READ) {
+                let bus = bus.name;
                 let rules = Box::pin(bridge.trace_rules(&bus, self.broker, self.record, self.body));
                 let rules =
                     timeout(PATIENCE, rules).await.unwrap_or_else(|_| Err(TOO_SLOW.to_owned()));

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 
 use api::{Error, Result};
 use connector::SnapshotRequest;
+use definitions::ATTEMPTS_MAX;
 use events::secrets::HasSecrets as _;
 use flow::{AddedField, Definition, Plan, SourceKind};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::naming::Name;
 use remoting::clock;
-use rules::ATTEMPTS_MAX;
 use schemars::JsonSchema;
 use serde::Serialize;
 use worker::topics;
@@ -108,7 +108,7 @@ impl Control {
         stream::iter(writes).buffer_unordered(WRITES_IN_FLIGHT).try_collect::<()>().await?;
         self.catalog.refresh().await;
 
-        let backend = self.store.bridge.sink_context().backend.clone();
+        let backend = self.store.definitions.backend.clone();
         let plans = Vec::from_iter(drafts.iter().map(|draft| &draft.plan));
         Box::pin(groups::store_names(&backend, &plans)).await;
         Ok(outcomes)
@@ -146,7 +146,7 @@ impl Control {
         let plan = self.catalog.compiler.compile_draft(definition).await?;
         needs::verify(self.store.bridge.connectors(), definition, &plan)?;
 
-        let backend = self.store.bridge.sink_context().backend.clone();
+        let backend = self.store.definitions.backend.clone();
         let mut resolved = definition.clone();
         for name in plan.local_topics().into_iter().filter(Name::is_translated) {
             let topic = Box::pin(topics::resolve(&backend, &name)).await.map_err(|failed| {
@@ -193,7 +193,7 @@ impl Control {
         let others =
             others.iter().filter_map(|(_, entry)| Some(&entry.compiled.as_ref().ok()?.plan));
         let plans: Vec<&Plan> = drafts.iter().map(|draft| &draft.plan).chain(others).collect();
-        match loops::find(&plans, drafts.len(), |bus| self.store.bridge.bus_topic(bus)) {
+        match loops::find(&plans, drafts.len(), |bus| self.store.definitions.bus_topic(bus)) {
             Some(found) => Err(invalid_field(&definitions[found.flow], &found.field, found.reason)),
             None => Ok(drafts),
         }
@@ -296,7 +296,8 @@ impl Control {
         let targets = plan.targets().iter().filter(|it| it.target.kind == "bus");
         let written =
             targets.filter_map(|it| Some(it.target.config.get("bus")?.constant()?.into()));
-        let missing = read.chain(written).filter(|bus| self.store.bridge.bus_topic(bus).is_none());
+        let missing =
+            read.chain(written).filter(|bus| self.store.definitions.bus_topic(bus).is_none());
         missing.map(|bus| format!("the flow waits until the bus `{bus}` is created")).collect()
     }
 

@@ -191,7 +191,7 @@ impl<'f> Sites<'f> {
     }
 
     fn bus_topic(&self, bus: &str) -> String {
-        self.flows.bridge.bus_topic(bus).unwrap_or_else(|| bus.to_owned())
+        self.flows.definitions.bus_topic(bus).unwrap_or_else(|| bus.to_owned())
     }
 
     /// The flows whose two sites read the same events: from another system, from a mirrored topic, or from such a flow.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::{Error, Result};
+use definitions::keys::{archive_days, replay_details};
 use events::pattern::Dialect;
 use events::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,6 @@ use crate::archives::definition::{Archive, DAYS_MAX};
 use crate::archives::{changes, status};
 use crate::bridge::Bridge;
 use crate::bus::search;
-use crate::plan::keys::{archive_days, replay_details};
 
 /// The fields of `StartReplay` that do not affect the replay.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ async fn save(bridge: &Bridge, operation: &str, name: &str, input: &Input) -> Re
     let archive = changes::save(&bridge.buses, name, &wanted).await?.0;
     if let Some(days) = days {
         let written = (days == DAYS_MAX).then_some(days);
-        bridge.configuration.update(&archive_days(name), |_| Ok(written)).await?;
+        bridge.definitions.update(&archive_days(name), |_| Ok(written)).await?;
     }
     Ok(archive)
 }
@@ -114,7 +114,7 @@ async fn add_figures(bridge: &Bridge, shown: &mut Value) -> Result<()> {
 }
 
 fn replay_out(bridge: &Bridge, replay: &Replay) -> Value {
-    let details = bridge.configuration.get(&replay_details(&replay.bus, &replay.name));
+    let details = bridge.definitions.get(&replay_details(&replay.bus, &replay.name));
     let ReplayDetails { archive, description } =
         details.ok().and_then(|it| it.0).unwrap_or_default();
     let bus = arn("event-bus", &replay.bus);
@@ -192,7 +192,7 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
             description: input.text("Description").map(str::to_owned),
         };
         let record = replay_details(&replay.bus, name);
-        bridge.configuration.update(&record, |_| Ok(Some(details.clone()))).await?;
+        bridge.definitions.update(&record, |_| Ok(Some(details.clone()))).await?;
         return Ok(replay_out(bridge, &replay));
     }
     let replay = known.ok_or_else(|| Error::not_found(format!("there is no replay `{name}`")))?;
@@ -241,7 +241,7 @@ fn source_archive(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Arc
     let Some((_, name)) = source.split_once(":archive/") else { return Ok(None) };
     let found = bridge.configuration.archive(name);
     let archive = found.map_err(|problem| Error::invalid(problem.message))?.archive.clone();
-    bridge.configuration.bus(bus)?;
+    bridge.definitions.bus(bus)?;
     if archive.bus != bus {
         return Err(Error::invalid(format!(
             "`Destination.Arn` must be the bus `{}`, to which the archive `{name}` belongs",
@@ -252,7 +252,7 @@ fn source_archive(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Arc
 }
 
 fn shown(bridge: &Bridge, archive: &Archive) -> Value {
-    let is_written = || bridge.configuration.records.get(&archive_days(&archive.name)).is_some();
+    let is_written = || bridge.definitions.contains(&archive_days(&archive.name));
     let is_unlimited = archive.retention_days == DAYS_MAX && !is_written();
     let days = if is_unlimited { 0 } else { archive.retention_days };
     let mut shown = json!({"ArchiveName": archive.name, "ArchiveArn": arn("archive", &archive.name), "State": "ENABLED",

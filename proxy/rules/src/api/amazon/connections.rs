@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Error, Result};
+use definitions::connections;
 use events::rule::{
     Auth, ClientIn, Connection, Destination, HIDDEN, HttpParameter, Invocation, Tls, arn,
 };
@@ -39,7 +40,7 @@ pub(super) async fn destinations(
 ) -> Result<Value> {
     if operation == "ListApiDestinations" {
         let prefix = input.text("NamePrefix").unwrap_or_default();
-        let all = bridge.configuration.plan().destinations();
+        let all = bridge.definitions.destinations();
         let connection = input.text("ConnectionArn").map(arn_name);
         let found = all.iter().filter(|known| known.name.starts_with(prefix));
         let found = found.filter(|known| connection.is_none() || known.connection == connection);
@@ -47,12 +48,14 @@ pub(super) async fn destinations(
     }
     let name = input.need("Name")?;
     match operation {
-        "DescribeApiDestination" => Ok(destination_out(&bridge.configuration.destination(name)?)),
-        "DeleteApiDestination" => bridge.control.delete_destination(name).await.map(|()| json!({})),
+        "DescribeApiDestination" => Ok(destination_out(&bridge.definitions.destination(name)?)),
+        "DeleteApiDestination" => {
+            bridge.control.delete_destination(name, None).await.map(|()| json!({}))
+        }
         _ => {
-            let known = bridge.configuration.destination(name).ok();
+            let known = bridge.definitions.destination(name).ok();
             if operation == "UpdateApiDestination" {
-                bridge.configuration.destination(name)?;
+                bridge.definitions.destination(name)?;
             }
             input.one_of("HttpMethod", &METHODS)?;
             // In an update, omitted members keep their stored values.
@@ -63,7 +66,7 @@ pub(super) async fn destinations(
             let before = known.as_ref();
             let connection = input.text("ConnectionArn").map(arn_name);
             if let Some(connection) = &connection {
-                bridge.configuration.connection(connection)?;
+                bridge.definitions.connection(connection)?;
             }
             let destination = Destination {
                 name: name.to_owned(),
@@ -110,7 +113,7 @@ pub(super) async fn connections(
     input: &Input,
 ) -> Result<Value> {
     if operation == "ListConnections" {
-        let all = bridge.configuration.plan().connections();
+        let all = bridge.definitions.connections();
         let prefix = input.text("NamePrefix").unwrap_or_default();
         let found = all.iter().filter(|known| known.name.starts_with(prefix));
         let state = input.text("ConnectionState");
@@ -121,7 +124,7 @@ pub(super) async fn connections(
     let name = input.need("Name")?;
     match operation {
         "DescribeConnection" => {
-            let connection = bridge.configuration.connection(name)?;
+            let connection = bridge.definitions.connection(name)?;
             let mut out = connection_out(&connection);
             out["Description"] = connection.description.as_str().into();
             out["AuthParameters"] = auth_out(&connection.auth);
@@ -134,14 +137,14 @@ pub(super) async fn connections(
             Ok(out)
         }
         "DeleteConnection" => {
-            let connection = bridge.configuration.connection(name)?;
-            bridge.delete_connection(name).await?;
+            let connection = bridge.definitions.connection(name)?;
+            connections::delete(&bridge.definitions, name, None).await?;
             Ok(connection_out(&connection))
         }
         _ => {
             input.one_of("AuthorizationType", &["BASIC", "OAUTH_CLIENT_CREDENTIALS", "API_KEY"])?;
             // In an update, omitted members keep their stored values, and so do masked secrets.
-            let mut connection = match (operation, bridge.configuration.connection(name)) {
+            let mut connection = match (operation, bridge.definitions.connection(name)) {
                 ("CreateConnection", _) => {
                     let name = name.to_owned();
                     let description = String::new();
@@ -172,7 +175,7 @@ pub(super) async fn connections(
                 description.clone_into(&mut connection.description);
             }
             Ok(connection_out(
-                &bridge.control.save_connection(connection, if_exists(operation)).await?,
+                &connections::save(&bridge.definitions, connection, if_exists(operation)).await?,
             ))
         }
     }

@@ -1,10 +1,9 @@
 //! Parses requests to Amazon's API, and converts its pagination, timestamps and ARNs.
 
 use api::{Error, Result};
+use definitions::IfExists;
 use events::rule::DEFAULT_BUS;
 use serde_json::{Map, Value, json};
-
-use crate::control::IfExists;
 
 /// The top-level JSON members of a request.
 pub(super) struct Input(pub(super) Map<String, Value>);

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Error, Result};
+use definitions::IfExists;
 use events::rule::{Bus, DEFAULT_BUS, Rule};
 use serde_json::{Value, json};
 
 use super::input::Input;
 use crate::bridge::Bridge;
-use crate::control::IfExists;
 use crate::control::waiting::IfWaiting;
 
 type Labels = BTreeMap<String, String>;
@@ -25,7 +25,7 @@ enum Resource {
 fn find(bridge: &Bridge, arn: &str) -> Result<Resource> {
     let resource = arn.splitn(6, ':').nth(5).unwrap_or_default();
     match resource.split('/').collect::<Vec<_>>()[..] {
-        ["event-bus", bus] => bridge.configuration.bus(bus).map(Resource::Bus),
+        ["event-bus", bus] => bridge.definitions.bus(bus).map(Resource::Bus),
         ["rule", rule] => bridge
             .configuration
             .rule(DEFAULT_BUS, rule)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::Error;
+use definitions::{IfExists, connections};
 use events::rule::{Auth, ClientIn, Connection, Destination, Invocation, Tls, check_name};
 use events::secrets::masked_url;
 use remoting::http::StatusCode;
@@ -11,14 +12,13 @@ use serde_json::{Value, json};
 use super::failure::{Failure, WithCode as _};
 use super::input::{Input, page};
 use crate::bridge::Bridge;
-use crate::control::IfExists;
 
 pub(super) async fn serve_connection(
     bridge: &Arc<Bridge>,
     operation: &str,
     input: &Input,
 ) -> Result<Value, Failure> {
-    let all = || bridge.configuration.plan().connections();
+    let all = || bridge.definitions.connections();
     match operation {
         "listEnumsResponse" => {
             return Ok(
@@ -40,7 +40,7 @@ pub(super) async fn serve_connection(
     }
     let name = input.need("connectionName").code("ConnectionNameInvalid")?;
     check_name("connectionName", name).code("ConnectionNameInvalid")?;
-    let known = bridge.configuration.connection(name).code("ConnectionNotExist");
+    let known = bridge.definitions.connection(name).code("ConnectionNotExist");
     match operation {
         "createConnection" | "updateConnection" => {
             // An update keeps omitted credentials, and the fields that this API does not expose.
@@ -59,19 +59,20 @@ pub(super) async fn serve_connection(
                 tls,
                 created_ms: 0,
             };
-            let saved = bridge.control.save_connection(connection, if_exists(operation)).await;
+            let saved =
+                connections::save(&bridge.definitions, connection, if_exists(operation)).await;
             let saved = saved.code_if_exists("ConnectionAlreadyExist")?;
             Ok(json!({"connectionName": saved.name}))
         }
         "deleteConnection" => {
-            let destinations = bridge.configuration.plan().destinations();
-            let user = destinations.iter().find(|it| it.connection.as_deref() == Some(name));
-            if let Some(Destination { name: user, .. }) = user.filter(|_| known.is_ok()) {
-                let message =
-                    format!("the API destination `{user}` uses this connection: delete it first");
-                return Err(Failure::new("ConnectionBoundApiDestination", message));
+            match connections::delete(&bridge.definitions, name, None).await {
+                Err(error) if error.status == StatusCode::NOT_FOUND => {
+                    return Err(Failure::new("ConnectionNotExist", error.message));
+                }
+                outcome => {
+                    outcome.code_if_used(&[("destination", "ConnectionBoundApiDestination")])?
+                }
             }
-            bridge.delete_connection(name).await.code("ConnectionNotExist")?;
             Ok(json!({}))
         }
         _ => Ok(json!({"connections": [connection_out(&known?)]})),
@@ -187,7 +188,7 @@ pub(super) async fn serve_destination(
     if operation == "listApiDestinations" {
         let prefix = input.text("apiDestinationNamePrefix").unwrap_or_default();
         let connection = input.text("connectionName");
-        let all = bridge.configuration.plan().destinations();
+        let all = bridge.definitions.destinations();
         let found = all.iter().filter(|known| {
             known.name.starts_with(prefix)
                 && connection.is_none_or(|name| known.connection.as_deref() == Some(name))
@@ -196,18 +197,18 @@ pub(super) async fn serve_destination(
     }
     let name = input.need("apiDestinationName").code("ApiDestinationNameInvalid")?;
     check_name("apiDestinationName", name).code("ApiDestinationNameInvalid")?;
-    let known = bridge.configuration.destination(name).code("ApiDestinationNotExist");
+    let known = bridge.definitions.destination(name).code("ApiDestinationNotExist");
     match operation {
         "getApiDestination" => Ok(destination_out(&known?)),
         "deleteApiDestination" => {
             known?;
-            bridge.control.delete_destination(name).await?;
+            bridge.control.delete_destination(name, None).await?;
             Ok(json!({}))
         }
         _ => {
             let before = if operation == "updateApiDestination" { Some(known?) } else { None };
             if let Some(connection) = input.text("connectionName") {
-                bridge.configuration.connection(connection).code("ConnectionNotExist")?;
+                bridge.definitions.connection(connection).code("ConnectionNotExist")?;
             }
             let destination = destination_in(name, input, before.as_ref())?;
             let saved = bridge.control.save_destination(destination, if_exists(operation)).await;

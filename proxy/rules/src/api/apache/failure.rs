@@ -1,6 +1,7 @@
 //! The error codes of Apache's API. Its clients tell errors apart by the code, because nearly all have status 409.
 
 use api::Error;
+use definitions::kind::items;
 use remoting::http::StatusCode;
 
 use crate::bus::PublishError;
@@ -46,6 +47,9 @@ pub(super) trait WithCode<T> {
 
     /// Gives `code` only to the error that a resource already exists.
     fn code_if_exists(self, code: &'static str) -> Result<T, Failure>;
+
+    /// Gives a refused deletion the code of the first kind in `codes` that is among its dependents.
+    fn code_if_used(self, codes: &[(&str, &'static str)]) -> Result<T, Failure>;
 }
 
 impl<T, E: Into<Error>> WithCode<T> for Result<T, E> {
@@ -60,6 +64,17 @@ impl<T, E: Into<Error>> WithCode<T> for Result<T, E> {
         self.map_err(|error| match error.into() {
             Error { status: StatusCode::CONFLICT, message, .. } => Failure::new(code, message),
             problem => problem.into(),
+        })
+    }
+
+    fn code_if_used(self, codes: &[(&str, &'static str)]) -> Result<T, Failure> {
+        self.map_err(|error| {
+            let error: Error = error.into();
+            let dependents = error.values.get("dependents").map(items).unwrap_or_default();
+            match codes.iter().find(|(kind, _)| dependents.iter().any(|it| it["kind"] == *kind)) {
+                Some((_, code)) => Failure::new(code, error.message),
+                None => error.into(),
+            }
         })
     }
 }

@@ -49,7 +49,7 @@ fn bus_of<'e>(bridge: &Bridge, event: &'e Event) -> Option<&'e str> {
     let other = event.attribute("aliyuneventbusname");
     event
         .attribute("eventbusname")
-        .or_else(|| other.filter(|bus| bridge.configuration.bus(bus).is_ok()))
+        .or_else(|| other.filter(|bus| bridge.definitions.bus(bus).is_ok()))
 }
 
 /// Accepts a webhook whose parameter `token` is the name of a bus.

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use definitions::contended;
+use definitions::keys::key;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -13,8 +15,6 @@ use super::http_source;
 use super::input::{Input, page};
 use crate::bridge::Bridge;
 use crate::bus::past::{TimeRange, TypeStats};
-use crate::plan::configuration::contended;
-use crate::plan::keys::key;
 
 /// Event types are collected from the events of the last seven days.
 const TYPES_WINDOW_MS: i64 = 7 * 86_400_000;
@@ -42,19 +42,19 @@ impl Source {
 }
 
 pub(super) fn of_bus(bridge: &Bridge, bus: &str) -> Vec<Source> {
-    bridge.configuration.list(&key("source", &[bus, ""]))
+    bridge.definitions.list(&key("source", &[bus, ""]))
 }
 
 /// The `HttpEvent` source that has this token.
 pub(super) async fn with_token(bridge: &Bridge, token: &str) -> Result<Source, Failure> {
     let find = || {
         let record = bridge.configuration.plan().source_tokens.record(token)?;
-        let source: Source = bridge.configuration.get(&record).ok()?.0?;
+        let source: Source = bridge.definitions.get(&record).ok()?.0?;
         // The record may have been replaced since the plan was updated.
         (source.token() == Some(token)).then_some(source)
     };
     let unknown = || Failure::new(http_source::CHECK_FAILED, "no event source has this token");
-    bridge.configuration.find_current(find).await?.ok_or_else(unknown)
+    bridge.definitions.find_current(find).await?.ok_or_else(unknown)
 }
 
 /// Serves the operations on sources. `host` is the address at which the client reached this proxy.
@@ -65,7 +65,7 @@ pub(super) async fn serve_source(
     host: &str,
 ) -> Result<Value, Failure> {
     let bus = input.need("eventBusName")?;
-    bridge.configuration.bus(bus).code("EventBusNotExist")?;
+    bridge.definitions.bus(bus).code("EventBusNotExist")?;
     if operation == "listEventSources" {
         let all = of_bus(bridge, bus);
         return Ok(page("eventSources", all.iter().map(source_out).collect(), input));
@@ -73,7 +73,7 @@ pub(super) async fn serve_source(
     let name = input.need("eventSourceName").code("EventSourceNameInvalid")?;
     events::rule::check_name("eventSourceName", name).code("EventSourceNameInvalid")?;
     let record = key("source", &[bus, name]);
-    let (known, revision) = bridge.configuration.get::<Source>(&record)?;
+    let (known, revision) = bridge.definitions.get::<Source>(&record)?;
     let before = match (operation, known) {
         ("createEventSource", None) => new_source(bus, name, input.text("className"))?,
         ("createEventSource", Some(_)) => {
@@ -86,13 +86,13 @@ pub(super) async fn serve_source(
         }
         ("getEventSource", Some(source)) => return Ok(source_out(&source)),
         ("deleteEventSource", Some(_)) => {
-            bridge.configuration.delete(&record).await?;
+            bridge.definitions.delete(&record).await?;
             return Ok(json!({}));
         }
         (_, Some(source)) => source,
     };
     let after = changed(before, input, host)?;
-    match bridge.configuration.replace(&record, Some(after), revision).await? {
+    match bridge.definitions.replace(&record, Some(after), revision).await? {
         true => Ok(json!({ "eventSourceName": name })),
         false if revision.is_none() => Err(contended()).code("EventSourceAlreadyExist"),
         false => Err(contended().into()),
@@ -141,7 +141,7 @@ fn source_out(source: &Source) -> Value {
 pub(super) async fn types(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Failure> {
     let bus = input.need("eventBusName")?;
     let source = input.text("eventSourceName");
-    bridge.configuration.bus(bus).code("EventBusNotExist")?;
+    bridge.definitions.bus(bus).code("EventBusNotExist")?;
     let until_ms = clock::now_ms() + 1000;
     let range = TimeRange { from_ms: until_ms - TYPES_WINDOW_MS, until_ms };
     let seen: BTreeMap<(String, String), TypeStats> = bridge.buses.types(bus, range).await?;

@@ -9,6 +9,7 @@ use admin::quotas::QuotaLimits;
 use admin::setup::{self, Group, Setup};
 use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
+use api_types::apply;
 use events::unknown;
 use protocol::attributes::RESERVE_TIME;
 use schemars::JsonSchema;
@@ -155,7 +156,7 @@ impl BrokerChanges {
     }
 
     /// The changes other than deletions, in the form of the response of `/v1/apply`.
-    pub(super) fn described(&self) -> Value {
+    pub(super) fn described(&self) -> Vec<apply::Change> {
         let describe = |Change { kind, name, action, .. }: &Change| {
             let settings = |setup: &Setup| match kind {
                 setup::Kind::Topic => json!(setup.topics.get(name).map(setup::Topic::as_written)),
@@ -169,14 +170,20 @@ impl BrokerChanges {
                 after["passwordChanged"] = true.into();
             }
             match action {
-                Action::Create => json!({"kind": kind, "name": name, "change": "create"}),
-                _ => json!({"kind": kind, "name": name, "change": "update",
-                    "before": settings(&self.plan.current), "after": after}),
+                Action::Create => {
+                    apply::Change::plain(&kind.name(), name.clone(), apply::Action::Create)
+                }
+                _ => apply::Change::update(
+                    &kind.name(),
+                    name.clone(),
+                    settings(&self.plan.current),
+                    after,
+                ),
             }
         };
         let of_passwords = self.password_changes();
         let changes = self.plan.changes.iter().chain(&of_passwords);
-        json!({"changes": Value::from_iter(changes.map(describe))})
+        changes.map(describe).collect()
     }
 
     /// A change for each existing user that differs only in its password.

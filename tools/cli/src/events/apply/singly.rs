@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use anyhow::{Result, ensure};
-use serde_json::{Map, Value, json};
+use api_types::apply::{self, Action, Counts, Response};
 
 use super::files::{Files, is_for_route};
 use crate::events::server::Server;
@@ -18,9 +18,9 @@ pub(super) struct Singly {
     desired: Lists,
     stored: Lists,
     /// The number of resources in each section.
-    counts: Map<String, Value>,
+    counts: Counts,
     /// The data that saving would drop.
-    pub(super) losses: Vec<String>,
+    losses: Vec<String>,
 }
 
 impl Singly {
@@ -32,7 +32,7 @@ impl Singly {
     ) -> Result<Self> {
         let mut desired = files.lists()?;
         desired.0.retain(|list, _| is_for_route(list));
-        let mut counts = Map::new();
+        let mut counts = Counts::default();
         for kind in &KINDS {
             let Some(entries) = desired.0.get_mut(kind.list) else { continue };
             let mut names = HashSet::new();
@@ -47,8 +47,7 @@ impl Singly {
             // The caller has removed the resources that cannot be created.
             entries.retain(|name, _| names.contains(name));
 
-            let count = counts.entry(kind.section().0).or_insert(Value::Null);
-            *count = (count.as_u64().unwrap_or(0) + entries.len() as u64).into();
+            *counts.0.entry(kind.section().0.to_owned()).or_default() += entries.len();
         }
 
         let mut stored = stored::load(server, Purpose::Transfer, &|kind| desired.has(kind.list))?;
@@ -70,25 +69,29 @@ impl Singly {
     }
 
     /// The changes in the form of the response of `/v1/apply`.
-    pub(super) fn response(&self) -> Value {
+    pub(super) fn response(&self) -> Response {
         let describe = |change: &Change<'_>| {
             let name = change.name();
             let kind = change.kind.name;
             let Some(before) = self.stored.get(change.kind.list, &name) else {
-                return json!({"kind": kind, "name": name, "change": "create"});
+                return apply::Change::plain(kind, name, Action::Create);
             };
             let mut after = change.entry.fields.clone();
             if kind == "webhook" {
                 // Only the stored source has masks in the place of its secrets.
                 after["verify"] = before.fields["verify"].clone();
             }
-            json!({"kind": kind, "name": name, "change": "update", "before": before.fields, "after": after})
+            apply::Change::update(kind, name, before.fields.clone(), after)
         };
-        let changes = Value::from_iter(self.changes().iter().map(describe));
-        json!({"applied": self.counts, "changes": changes})
+        Response {
+            applied: self.counts.clone(),
+            changes: self.changes().iter().map(describe).collect(),
+            warnings: Vec::new(),
+            losses: self.losses.clone(),
+        }
     }
 
-    pub(super) fn save(&self, server: &Server) -> Result<Value> {
+    pub(super) fn save(&self, server: &Server) -> Result<Response> {
         batch::send(server, &self.changes())?;
         Ok(self.response())
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use admin::text::counted;
 use anyhow::{Result, ensure};
+use api_types::apply::Change;
 use asyncapi::{DOCUMENT_BYTES_MAX, FILES_MAX};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 use crate::events::apply::describe;
 use crate::events::flags::read_text;
 use crate::events::print::{list, say, say_lines, text};
-use crate::events::server::{JSON, Server, encoded};
+use crate::events::server::{self, JSON, Server, encoded};
 use crate::output::Format;
 use crate::progress::Progress;
 use crate::terminal::notice;
@@ -107,7 +108,7 @@ pub(super) fn import(server: &Server, args: &ImportArgs) -> Result<()> {
     let mut answer = server.query(&format!("{IMPORT}?dryRun=true"), &body)?;
     if server.out.format().is_for_people() {
         let tense = if server.is_dry_run() { "would be " } else { "will be " };
-        describe(&answer, tense)
+        describe(&server::read::<Vec<Change>>(&answer["changes"])?, tense)
             .iter()
             .chain(&notes(server, &answer))
             .try_for_each(|it| say(it))?;

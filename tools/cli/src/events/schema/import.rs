@@ -16,7 +16,7 @@ use self::plan::Plan;
 use self::source::{Source, SourceFlags};
 use super::subject;
 use crate::events::change;
-use crate::events::print::{list, say, text};
+use crate::events::print::{say, text};
 use crate::events::server::{DryRun, JSON, Server, encoded, read};
 use crate::progress::Progress;
 use crate::resources::change::concurrently;
@@ -88,8 +88,8 @@ fn requests(wanted: &[Document], plan: &Plan) -> Result<Requests> {
 fn save(server: &Server, requests: &Requests, plan: &Plan) -> Result<()> {
     let _step = Progress::start("saving the subjects");
     let answer = requests.send(server, true)?;
-    change::warn(&answer);
-    ensure!(list(&answer["warnings"]).count() == 0, "a subject was changed during the import");
+    change::print_warnings(&answer.warnings);
+    ensure!(answer.warnings.is_empty(), "a subject was changed during the import");
 
     for deleted in &plan.deleted {
         let path = format!("{}?version={}", subject::path(&deleted.subject), deleted.version);

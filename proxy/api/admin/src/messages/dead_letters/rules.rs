@@ -36,10 +36,12 @@ async fn of_bus(
 
 pub(super) async fn sources(state: Option<&State>, caller: &Caller) -> Sources {
     let (mut sources, mut warnings) = Sources::default();
-    let Some((bridge, index)) = state.and_then(|it| it.bridge.as_ref()) else {
+    let Some((definitions, (_, index))) =
+        state.and_then(|it| it.definitions().zip(it.bridge.as_ref()))
+    else {
         return (sources, warnings);
     };
-    let mut buses = bridge.bus_names();
+    let mut buses = Vec::from_iter(definitions.buses().into_iter().map(|bus| bus.name));
     buses.retain(|bus| caller.may(Kind::Bus, bus, VIEW));
     for (found, bus) in
         join_all(buses.iter().map(|bus| of_bus(index, bus))).await.into_iter().zip(&buses)
@@ -196,11 +198,12 @@ async fn selected<Q: Sync, B: Sync>(
     call: &Call<Q, B>,
     query: &DeadLetterQuery,
 ) -> Result<(String, Vec<Place>, Option<usize>)> {
-    let (bridge, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
-    bridge.catch_up().await;
+    let (_, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
+    let definitions = state.definitions().ok_or_else(item::bridge_is_off)?;
+    definitions.catch_up().await;
     let bus = call.param("bus");
     let selection = EventSelection::new(query)?;
-    let topic = bridge.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
+    let topic = definitions.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
     let (mut targets, is_complete) = of_bus(index, bus).await.map_err(Error::unavailable)?;
     targets.retain(|it| {
         rule(call).is_none_or(|name| name == it.rule)
