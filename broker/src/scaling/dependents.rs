@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
-use broker_core::readers::is_bookmark;
+use broker_core::readers::{has_ended, is_bookmark};
 use broker_state::topics::{self, Topic};
 use protocol::body::scaling::{
     DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, StoredTopic, Unread,
@@ -140,6 +140,8 @@ fn unread(broker: &Broker, group: &GroupFigures) -> Vec<Unread> {
     }
     let is_compacted = |topic| broker.state.topics.made(topic).is_some_and(|it| it.is_compacted);
     let of_plain = group.subscriptions.iter().filter(|it| !is_compacted(&it.topic));
+    // The shared position of a bus stays behind for good when its last rule has got a position of its own.
+    let of_plain = of_plain.filter(|it| !has_ended(broker, &group.name, &it.topic));
     // A group without offsets has not read anything yet. Broadcasting members keep their own offsets.
     let without_offsets = |topic| {
         let topic =

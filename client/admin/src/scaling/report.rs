@@ -125,7 +125,7 @@ impl Rows {
                 true => (Handling::Wait, "its consumers are reading them"),
                 false if it.group.starts_with("EVENTBRIDGE%") => (
                     Handling::Manual,
-                    "events wait for a rule; resume it and start a proxy, or reset the group if no rule uses it",
+                    "events wait for a rule; resume it, or start a proxy",
                 ),
                 false => (
                     Handling::Manual,
