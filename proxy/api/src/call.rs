@@ -13,6 +13,8 @@ pub struct Call<Q = (), B = ()> {
     /// The handler must report the effect of the change without making it. This is true only on a route that declares
     /// dry runs.
     pub dry_run: bool,
+    /// Whether the request is a change, or the dry run of one.
+    pub is_change: bool,
     pub caller: Caller,
     pub request: Request,
 }

@@ -17,7 +17,7 @@ use crate::guard::{self, ForceQuery};
 use crate::manifest::{List, Manifest};
 use crate::permission::Permission;
 use crate::route::{Content, JSON};
-use crate::table::{Routes, Table};
+use crate::table::{Prepare, Routes, Table};
 
 /// Limit (HTTP API): Body of a request that applies a manifest.
 const MANIFEST_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -91,7 +91,7 @@ pub struct Plan {
 pub fn apply_route<S: Send + Sync + 'static>(
     table: Vec<Resource>,
     state: &Arc<S>,
-    catch_up: fn(Arc<S>) -> BoxFuture<'static, ()>,
+    catch_up: Prepare<S>,
 ) -> Table {
     let lists = all_lists(&table);
     let counts = counts_schema(&table);

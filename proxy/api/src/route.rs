@@ -29,6 +29,7 @@ pub(crate) struct Input {
     pub(crate) caller: Caller,
     pub(crate) query: Value,
     pub(crate) dry_run: bool,
+    pub(crate) is_change: bool,
     pub(crate) revoked: Option<BoxFuture<'static, Error>>,
 }
 

@@ -241,7 +241,8 @@ impl Endpoint {
         let revoked = signed.map(|signed| {
             Box::pin(self.clone().revoked(signed, request.clone(), caller.session().cloned())) as _
         });
-        Ok(Input { request, caller, query, dry_run, revoked })
+        let is_change = dry_run || route.effect(&request) == Effect::Change;
+        Ok(Input { request, caller, query, dry_run, is_change, revoked })
     }
 
     async fn authenticate(&self, request: &Request) -> Result<Caller> {

@@ -63,7 +63,8 @@ impl Table {
     }
 }
 
-type Prepare<S> = fn(Arc<S>) -> BoxFuture<'static, ()>;
+/// It gets the state and [`Call::is_change`].
+pub(crate) type Prepare<S> = fn(Arc<S>, bool) -> BoxFuture<'static, Result<()>>;
 
 /// Routes whose handlers share the state `S`.
 #[derive(Debug)]
@@ -140,12 +141,11 @@ impl<S: Send + Sync + 'static> Routes<S> {
             };
             match call(input) {
                 Ok(call) => {
+                    let preparing = each.map(|(_, prepare)| prepare(state.clone(), call.is_change));
                     // The box keeps the handler's future from being stored twice in the future below.
                     let answering = Box::pin(handler(state.clone(), call));
-                    let preparing =
-                        OptionFuture::from(each.map(|(_, prepare)| prepare(state.clone())));
                     Box::pin(async move {
-                        preparing.await;
+                        OptionFuture::from(preparing).await.transpose()?;
                         answering.await?.into_reply(ending)
                     })
                 }
@@ -177,12 +177,12 @@ where
     Q: DeserializeOwned + 'static,
     B: DeserializeOwned + JsonSchema + 'static,
 {
-    let Input { request, caller, query, dry_run, .. } = input;
+    let Input { request, caller, query, dry_run, is_change, .. } = input;
     let query = serde_json::from_value(if is_unit::<Q>() { Value::Null } else { query })
         .map_err(|error| Error::invalid(format!("the query is invalid: {error}")))?;
     let text = if is_unit::<B>() { &b"null"[..] } else { body::text(&request.body) };
     let body = serde_json::from_slice(text).map_err(|error| {
         body::check_fields::<B>(text).err().unwrap_or_else(|| body::invalid(text, &error))
     })?;
-    Ok(Call { query, body, dry_run, caller, request })
+    Ok(Call { query, body, dry_run, is_change, caller, request })
 }

@@ -73,7 +73,7 @@ fn start() -> (Router, Arc<Mutex<Stored>>) {
     };
     let mut table = Vec::from(["doors", "shelves", "books"].map(row));
     table[0].is_saved_last = true;
-    let route = api::apply_route(table, &stored, |_| Box::pin(async {}));
+    let route = api::apply_route(table, &stored, |_, _| Box::pin(async { Ok(()) }));
     let gate = api::Gate::new(Box::new(api::NoUsers), api::Settings::default()).unwrap();
     (api::Service::new(route, gate).router(api::Port::Plain), stored)
 }

@@ -19,7 +19,7 @@ const DEPENDENTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 #[rustfmt::skip]
 pub fn routes(definitions: &Arc<Definitions>) -> Table {
     // Behind a load balancer, the last change may have gone to another proxy.
-    let mut rows = Routes::new(definitions.clone()).each(BYTES_MAX, |it| Box::pin(async move { it.catch_up().await }));
+    let mut rows = Routes::new(definitions.clone()).each(BYTES_MAX, |it, is_change| Box::pin(async move { it.prepare(is_change).await }));
     let one = "/v1/connections/{connection}";
     rows.get("/v1/connections", "List all connections, with their secrets masked", Permission::all_or_visible(Kind::Connection), list).id("listConnections");
     rows.get(one, "Show a connection, with its secrets masked", On(Kind::Connection, GET), show).id("getConnection");

@@ -441,6 +441,24 @@ impl Definitions {
         }
     }
 
+    /// Like [`Self::catch_up`], but fails if this copy may be outdated.
+    pub async fn require_current(&self) -> Result<()> {
+        Box::pin(self.read_all()).await?;
+        if self.is_loaded.load(Ordering::Relaxed) { Ok(()) } else { Err(unreadable()) }
+    }
+
+    /// Runs before a request, because the last change may have gone to another proxy.
+    ///
+    /// A read can use an outdated copy while the brokers are unreachable. A change cannot: if it seemed to be in effect
+    /// already, it would succeed without a write.
+    pub async fn prepare(&self, is_change: bool) -> Result<()> {
+        if is_change {
+            return self.require_current().await;
+        }
+        self.catch_up().await;
+        Ok(())
+    }
+
     /// The cheaper form of `catch_up` for publishing: reads only if the bus is unknown or this
     /// proxy has just started.
     pub async fn catch_up_for(&self, bus: &str) {
@@ -461,9 +479,7 @@ impl Definitions {
         self.catch_up().await;
         let found = find();
         if found.is_none() && !self.is_current() {
-            let message =
-                "the proxy cannot read its configuration from the brokers; try again later";
-            return Err(Error::unavailable(message));
+            return Err(unreadable());
         }
         Ok(found)
     }
@@ -550,4 +566,8 @@ pub fn contended() -> Error {
 fn malformed(key: &str, error: &serde_json::Error) -> Error {
     let message = format!("the configuration record `{key}` is malformed: {error}");
     Error::internal(message)
+}
+
+fn unreadable() -> Error {
+    Error::unavailable("the proxy cannot read its configuration from the brokers; try again later")
 }

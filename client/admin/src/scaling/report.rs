@@ -123,10 +123,9 @@ impl Rows {
         for it in &all.unread {
             let how = match it.active {
                 true => (Handling::Wait, "its consumers are reading them"),
-                false if it.group.starts_with("EVENTBRIDGE%") => (
-                    Handling::Manual,
-                    "events wait for a rule; resume it, or start a proxy",
-                ),
+                false if it.group.starts_with("EVENTBRIDGE%") => {
+                    (Handling::Manual, "events wait for a rule; resume it, or start a proxy")
+                }
                 false => (
                     Handling::Manual,
                     "no consumer is running; start one, make the group forget the topic, or reset or delete the group",

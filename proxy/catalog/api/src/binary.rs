@@ -83,7 +83,7 @@ async fn replace(
     catalogs: Arc<Catalogs>,
     call: Call<FormatQuery, Option<Format>>,
 ) -> Result<Option<Format>> {
-    let Call { query: of, body: format, dry_run, caller, request } = call;
+    let Call { query: of, body: format, dry_run, is_change, caller, request } = call;
     Access(&caller).require(&of.channel, UPDATE)?;
     let store = catalogs.current_store().await?;
     let channel = of.channel.clone();
@@ -109,7 +109,7 @@ async fn replace(
         if !dry_run && delete_if_empty(store, &of, body.clone(), &new).await? {
             return Ok(before);
         }
-        let call = Call { query: (), body, dry_run, caller, request };
+        let call = Call { query: (), body, dry_run, is_change, caller, request };
         return Box::pin(save::put_channel(catalogs, call)).await.map(|_| before);
     };
     let new = TypeDeclaration { revision: Some(0), ..TypeDeclaration::new(channel.clone(), name) };
@@ -120,24 +120,25 @@ async fn replace(
     if !dry_run && !has_schema && delete_if_empty(store, &of, body.clone(), &new).await? {
         return Ok(before);
     }
-    let call = Call { query: (), body, dry_run, caller, request };
+    let call = Call { query: (), body, dry_run, is_change, caller, request };
     Box::pin(save::put_type(catalogs, call)).await.map(|_| before)
 }
 
 pub(crate) async fn put(
     catalogs: Arc<Catalogs>,
-    Call { body: given, dry_run, caller, request, .. }: Call<(), DeclaredFormat>,
+    Call { body: given, dry_run, is_change, caller, request, .. }: Call<(), DeclaredFormat>,
 ) -> Result<Json<DeclaredFormat>> {
     let query = FormatQuery { channel: given.channel.clone(), name: given.name.clone() };
-    let call = Call { query, body: Some(given.format.clone()), dry_run, caller, request };
+    let call =
+        Call { query, body: Some(given.format.clone()), dry_run, is_change, caller, request };
     Box::pin(replace(catalogs, call)).await.map(|_| Json(given))
 }
 
 pub(crate) async fn delete(
     catalogs: Arc<Catalogs>,
-    Call { query, dry_run, caller, request, .. }: Call<FormatQuery>,
+    Call { query, dry_run, is_change, caller, request, .. }: Call<FormatQuery>,
 ) -> Result<Deleted<Format>> {
-    let call = Call { query, body: None, dry_run, caller, request };
+    let call = Call { query, body: None, dry_run, is_change, caller, request };
     let before = Box::pin(replace(catalogs, call)).await?;
     Ok(before.filter(|_| dry_run).map_or(Deleted::Done, Deleted::DryRun))
 }

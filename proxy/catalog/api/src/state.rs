@@ -83,7 +83,7 @@ impl Catalogs {
         let off =
             || Error::unsupported("declarations need the event bridge, which is off in this proxy");
         let store = self.store.as_ref().ok_or_else(off)?;
-        store.definitions.catch_up().await;
+        store.definitions.require_current().await?;
         Ok(store)
     }
 

@@ -31,7 +31,7 @@ const OF_DEFINITION: &str =
 #[rustfmt::skip]
 pub fn routes(flows: &Arc<Flows>) -> Table {
     // Handlers parse definitions themselves, which keeps their numbers exact.
-    let mut rows = Routes::new(flows.clone()).each(BYTES_MAX, |flows| Box::pin(async move { flows.catch_up().await }));
+    let mut rows = Routes::new(flows.clone()).each(BYTES_MAX, |flows, is_change| Box::pin(async move { flows.prepare(is_change).await }));
     let table = flows.bridge.connectors();
     let one = "/v1/flows/{flow}";
     let on = |any| On(Kind::Flow, any);

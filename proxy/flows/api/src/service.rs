@@ -77,4 +77,11 @@ impl Flows {
         self.definitions.catch_up().await;
         self.catalog.refresh().await;
     }
+
+    /// See [`Definitions::prepare`].
+    pub(crate) async fn prepare(&self, is_change: bool) -> api::Result<()> {
+        self.definitions.prepare(is_change).await?;
+        self.catalog.refresh().await;
+        Ok(())
+    }
 }

@@ -21,7 +21,7 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Only a super user may save a mirror, because its patterns also cover topics and groups that do not exist yet.
 #[rustfmt::skip]
 pub fn routes(mirrors: &Arc<Mirrors>) -> Table {
-    let mut rows = Routes::new(mirrors.clone()).each(BYTES_MAX, |it| Box::pin(async move { it.store.definitions.catch_up().await }));
+    let mut rows = Routes::new(mirrors.clone()).each(BYTES_MAX, |it, is_change| Box::pin(async move { it.store.definitions.prepare(is_change).await }));
     let one = "/v1/mirrors/{mirror}";
     let on = |any| On(Kind::Mirror, any);
     rows.get("/v1/mirrors", "List all mirrors, without their topics and groups", Permission::all_or_visible(Kind::Mirror), reports::list).id("listMirrors");

@@ -49,7 +49,7 @@ impl Rows {
         F: Future<Output = Result<A>> + Send + 'static,
     {
         let serve = move |bridge: Arc<Bridge>, mut call: Call<Q>| async move {
-            prepare(&bridge, &mut call.request).await?;
+            prepare(&bridge, &mut call.request, call.is_change).await?;
             handler(bridge, call).await
         };
         self.routes.add(Some(method), path, summary, permission, serve).body_bytes_max(BYTES_MAX)
@@ -77,14 +77,12 @@ impl Rows {
     }
 }
 
-async fn prepare(bridge: &Bridge, request: &mut Request) -> Result<()> {
+async fn prepare(bridge: &Bridge, request: &mut Request, is_change: bool) -> Result<()> {
     if is_amazon_put(request) {
         // Its permission depends on the body, so a compressed body is refused.
         return encoding::decode(request, None).await.map(drop);
     }
-    // Behind a load balancer, the last change may have gone to another proxy.
-    bridge.definitions.catch_up().await;
-    Ok(())
+    bridge.definitions.prepare(is_change).await
 }
 
 pub(super) fn is_amazon_put(request: &Request) -> bool {

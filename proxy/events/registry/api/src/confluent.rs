@@ -100,6 +100,10 @@ async fn serve(subjects: Arc<Subjects>, call: Call) -> Result<Reply> {
 async fn answer(session: Session<'_>) -> Result<Value, Refusal> {
     let request = &session.call.request;
     session.subjects.definitions.require_registry()?;
+    // Serializers register known schemas with POST, which must work while the brokers are unreachable.
+    if [Method::PUT, Method::DELETE].contains(&request.method) {
+        session.subjects.definitions.require_current().await?;
+    }
     if let Some(bus) = session.bus() {
         session.subjects.definitions.bus(bus)?;
     }

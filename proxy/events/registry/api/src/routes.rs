@@ -21,8 +21,7 @@ type Answer<T> = Result<Json<T>>;
 /// The routes of the registry, with those of Confluent's API.
 #[rustfmt::skip]
 pub fn routes(subjects: &Arc<Subjects>) -> Table {
-    // Behind a load balancer, the last change may have gone to another proxy.
-    let mut rows = Routes::new(subjects.clone()).each(BYTES_MAX, |it| Box::pin(async move { it.definitions.catch_up().await }));
+    let mut rows = Routes::new(subjects.clone()).each(BYTES_MAX, |it, is_change| Box::pin(async move { it.definitions.prepare(is_change).await }));
     // The handlers check these permissions, because the owner of a subject is stored with it.
     let one = "/v1/subjects/{subject}";
     let of_owner = |text| Permission::computed(text, |_| Some(Vec::new()));
@@ -31,6 +30,7 @@ pub fn routes(subjects: &Arc<Subjects>) -> Table {
     rows.get(one, "Show a subject with all its versions", of_owner("Pub, Sub or Get on the subject's topic or bus"), show).id("getSubject").versioned();
     rows.put(one, "Save a schema as a new version of a subject, or change its settings", update(), save).id("putSubject").accepts::<Named<Document>>().dry_run().versioned();
     rows.delete(one, "Delete a subject or one of its versions", of_owner("Update on the subject's topic or bus; with permanent=true, also Delete"), delete).id("deleteSubject").versioned();
+    let mut rows = rows.each(BYTES_MAX, |it, _| Box::pin(async move { it.definitions.prepare(false).await }));
     confluent::routes(&mut rows);
     rows.into()
 }
