@@ -97,8 +97,8 @@ fn put(table: &mut Table, name: &str, value: impl ToString) {
 fn about(broker: &Broker, table: &mut Table, now_ms: i64) {
     put(table, "bootTimestamp", broker.started_ms);
     // Brokers of two clusters can have the same name, address and start time.
-    static BOOT_ID: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
-    put(table, "bootId", *BOOT_ID);
+    static OF_PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    put(table, "bootId", OF_PROCESS.hash_one(broker.store.root()));
     let up = (now_ms - broker.started_ms).max(0) / 1000;
     let days = up / 86_400;
     let hours = up / 3600 % 24;
