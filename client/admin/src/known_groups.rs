@@ -95,7 +95,7 @@ impl Cluster {
     }
 
     /// The list with the groups of `info` and those that have left. Fails if it cannot be read.
-    pub(crate) async fn known_groups(&self, info: &ClusterInfo) -> Result<KnownGroups, Error> {
+    pub async fn known_groups(&self, info: &ClusterInfo) -> Result<KnownGroups, Error> {
         let Lists { mut known, silent, .. } = self.lists(info).await;
         known.add_registered(info);
         silent.into_iter().next().map_or(Ok(known), |group| Err(group.into()))
@@ -186,7 +186,8 @@ impl Cluster {
         lists
     }
 
-    /// Returns `None` if the broker refuses the request, as RocketMQ does.
+    /// Returns `None` if the broker refuses the request, as RocketMQ does. A broker that waits for its role has a list,
+    /// but cannot show it yet.
     async fn list_at(
         &self,
         group: &str,
@@ -194,7 +195,9 @@ impl Cluster {
     ) -> Result<Option<KnownGroups>, MissingBroker> {
         let reply = self.plain(address, RequestCode::GetKnownGroups, Vec::new()).await;
         match reply.and_then(|it| body(&it)) {
-            Err(Error::Refused { .. }) => Ok(None),
+            Err(error @ Error::Refused { .. }) if !error.is(ReplyCode::ServiceNotAvailable) => {
+                Ok(None)
+            }
             list => list.map(Some).map_err(|error| MissingBroker::new(group, &error)),
         }
     }

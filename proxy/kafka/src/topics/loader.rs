@@ -272,7 +272,8 @@ impl Loader {
     }
 
     /// A route can lag behind a broker that starts. A group therefore counts as down, unless it
-    /// says that it lacks the topic.
+    /// says that it lacks the topic. The same holds for a group that the nameservers do not list,
+    /// unless the brokers say that it is no longer part of the cluster.
     async fn confirm_losses(
         &self,
         stored: &str,
@@ -281,7 +282,22 @@ impl Loader {
         groups: &mut Groups,
     ) -> Result<(), Refusal> {
         let Some(record) = record else { return Ok(()) };
-        for (name, group) in self.cluster.info().await?.broker_addr_table {
+        let info = self.cluster.info().await?;
+
+        let named = holders(record).chain(record.former.keys());
+        let unlisted =
+            Vec::from_iter(named.filter(|it| !it.is_empty() && !groups.contains_key(*it)));
+        if !unlisted.is_empty() {
+            let known = Box::pin(self.cluster.known_groups(&info)).await.ok();
+            let is_down = |name: &&String| {
+                known
+                    .as_ref()
+                    .is_none_or(|known| known.groups.get(*name).is_some_and(|it| !it.has_left()))
+            };
+            groups.extend(unlisted.into_iter().filter(is_down).map(|name| (name.clone(), false)));
+        }
+
+        for (name, group) in info.broker_addr_table {
             if route.holder(&name).is_none()
                 && holders(record).any(|holder| *holder == name)
                 && let Some(master) = group.broker_addrs.get(&0)
