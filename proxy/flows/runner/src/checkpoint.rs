@@ -286,14 +286,16 @@ impl Inherited {
         let from_source =
             mark.filter(|mark| (mark.from.site, mark.from.broker, mark.from.queue) == source);
 
-        let is_read = match from_source {
+        match from_source {
+            // The mark identifies a copy. Its store time does not, if this broker's clock was set back.
             Some(mark) => {
                 let is_newer = |ms| mark::source_ms(record, mark) > Some(ms);
-                mark.from.offset < self.offset && !self.newest_ms.is_some_and(is_newer)
+                record.queue_offset < self.end
+                    && mark.from.offset < self.offset
+                    && !self.newest_ms.is_some_and(is_newer)
             }
-            None => record.queue_offset < self.own_offset,
-        };
-        is_read && self.precedes_switch(record)
+            None => record.queue_offset < self.own_offset && self.precedes_switch(record),
+        }
     }
 }
 
