@@ -4,6 +4,7 @@
 mod amazon;
 mod apache;
 mod apply;
+mod broker_groups;
 mod clusters;
 mod command_line;
 mod completion;

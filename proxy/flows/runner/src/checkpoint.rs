@@ -362,6 +362,35 @@ mod tests {
     }
 
     #[test]
+    fn a_processed_copy_is_skipped_although_the_clock_was_set_back_after_it() {
+        let stored = r#"{"site":"east","broker":"b","queue":0,"offset":9,"ownOffset":0,"end":5,"endMs":100}"#;
+        let inherited: Inherited = serde_json::from_str(stored).unwrap();
+        let from = mark::Place { site: "east", broker: "b", queue: 0, generation: 0, offset: 1 };
+        let mark = Mark { from, sequence: 1, origin: from, path: "" };
+        let host = ([127, 0, 0, 1], 1).into();
+        let copy_at = |queue_offset| Record {
+            body_crc: 0,
+            queue_id: 0,
+            flag: 0,
+            queue_offset,
+            physical_offset: 0,
+            sys_flag: 0,
+            born_timestamp: 0,
+            born_host: host,
+            store_timestamp: 200,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body: b"",
+            topic: "orders",
+            properties: b"",
+        };
+
+        assert!(inherited.includes(&copy_at(4), Some(&mark)));
+        assert!(!inherited.includes(&copy_at(5), Some(&mark)), "it has arrived after the switch");
+    }
+
+    #[test]
     fn a_reset_forgets_the_layouts() {
         let layouts = BTreeMap::from([("out".to_owned(), Layout::from([("gone".to_owned(), 4)]))]);
         let work = Work { state_resets: 1, layouts, ..Work::default() };
