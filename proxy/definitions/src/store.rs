@@ -447,6 +447,20 @@ impl Definitions {
         if self.is_loaded.load(Ordering::Relaxed) { Ok(()) } else { Err(unreadable()) }
     }
 
+    /// Like [`Self::catch_up`], but keeps trying while the broker group with the records has a master, at which other
+    /// proxies may be changing them.
+    pub async fn catch_up_unless_down(&self) {
+        self.catch_up().await;
+        while self.is_failing.load(Ordering::Relaxed) {
+            let route = self.backend.route(CONFIG.topic).await;
+            let is_down = route.is_ok_and(|route| route.is_none_or(|it| it.brokers.is_empty()));
+            if is_down || Box::pin(self.read_all()).await.is_ok() {
+                return;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
     /// Runs before a request, because the last change may have gone to another proxy.
     ///
     /// A read can use an outdated copy while the brokers are unreachable. A change cannot: if it seemed to be in effect

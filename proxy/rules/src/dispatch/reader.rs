@@ -90,7 +90,8 @@ pub(super) async fn run(
         let Some(batch) = batch else { break };
 
         // The events must be matched against every rule that was saved before they were published.
-        configuration.definitions.catch_up().await;
+        let catching_up = configuration.definitions.catch_up_unless_down();
+        let Some(()) = stop.run_until_cancelled(catching_up).await else { break };
         let Some(decoder) = router.decoder(batch.records(), &stop).await else { break };
         let is_wanted = {
             let plan = configuration.plan();
