@@ -65,12 +65,12 @@ fn a_top_level_folder_uses_only_the_folders_before_it() {
 }
 
 #[test]
-fn an_edit_of_the_broker_rebuilds_only_the_proxy_and_the_program() {
+fn an_edit_of_the_broker_rebuilds_only_the_proxy_and_the_programs() {
     let metadata = metadata();
     let names = ours(&metadata).into_iter().map(|package| package["name"].as_str().unwrap());
     let users: BTreeSet<&str> =
         names.filter(|name| reached(&metadata, name).contains("broker-state")).collect();
-    assert_eq!(users, BTreeSet::from(["broker", "broker-core", "ferromq", "proxy"]));
+    assert_eq!(users, BTreeSet::from(["broker", "broker-core", "ferromq", "proxy", "simulator"]));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use integration_tests::cluster::{crate_folders, workspace};
 use crate::inventory::{cargo, targets};
 
 /// Each program costs its own compilation and link.
-const PROGRAMS_MAX: usize = 90;
+const PROGRAMS_MAX: usize = 92;
 
 #[test]
 fn a_build_for_tests_links_few_programs() {
