@@ -443,7 +443,11 @@ impl Definitions {
 
     /// Like [`Self::catch_up`], but fails if this copy may be outdated.
     pub async fn require_current(&self) -> Result<()> {
-        Box::pin(self.read_all()).await?;
+        if !Box::pin(self.read_all()).await?
+            && Box::pin(self.records.check_absence()).await?.is_some()
+        {
+            Box::pin(self.read_all()).await?;
+        }
         if self.is_loaded.load(Ordering::Relaxed) { Ok(()) } else { Err(unreadable()) }
     }
 

@@ -387,31 +387,41 @@ impl ConfigStore {
         Ok(topic.is_some_and(|topic| topic.is_compacted()))
     }
 
-    /// Creates the topic on the own cluster's first broker by name that is not drained. The topic
-    /// is compacted if that broker compares revisions.
-    async fn create_topic(&self) -> Result<Arc<Route>, Failed> {
+    /// For a topic without a route: fails if it exists on a broker that is down. Returns the route
+    /// if another proxy has just created the topic.
+    pub async fn check_absence(&self) -> Result<Option<Arc<Route>>, Failed> {
         let backend = &self.backend;
         let ConfigNames { topic, marker_topic, .. } = self.names;
         let holder = self.table.lock().holder.clone();
         let brokers = backend.brokers().await?;
 
-        // Only one broker's copy of the topic is read, so creating a second copy would hide the
-        // records of one of the two.
         if let Some(holder) = holder.filter(|holder| !brokers.contains(holder)) {
             let remark = format!("the broker `{holder}`, which stores the configuration, is down");
             return Err(topics::unavailable(&remark));
         }
 
         if backend.route(marker_topic).await?.is_some() {
-            // Another proxy may have just created both topics.
-            return backend.route(topic).await?.ok_or_else(|| {
+            return backend.route(topic).await?.map(Some).ok_or_else(|| {
                 topics::unavailable(&format!(
                     "the broker that stores the configuration is down; if that broker's data is \
                      lost permanently, delete the topic `{marker_topic}`"
                 ))
             });
         }
+        Ok(None)
+    }
 
+    /// Creates the topic on the own cluster's first broker by name that is not drained. The topic
+    /// is compacted if that broker compares revisions.
+    async fn create_topic(&self) -> Result<Arc<Route>, Failed> {
+        // Only one broker's copy of the topic is read, so creating a second copy would hide the
+        // records of one of the two.
+        if let Some(route) = self.check_absence().await? {
+            return Ok(route);
+        }
+
+        let backend = &self.backend;
+        let topic = self.names.topic;
         let brokers = backend.own_brokers().await?;
         let drained = topics::drained(backend, &brokers).await;
         let broker = brokers.iter().min_by_key(|broker| (drained.contains(broker), *broker));
