@@ -59,11 +59,15 @@ impl Marker {
 
     async fn update(&self, sent: &mut SentLists) {
         let backend = &*self.definitions.backend;
-        let list = Vec::from_iter(self.definitions.registry().enforced_topics().take(TOPICS_MAX))
-            .join(SEPARATOR);
+        let list = self.list();
         let mut due = backend.own_brokers().await.unwrap_or_default();
         due.retain(|broker| sent.get(broker) != Some(&list));
         if due.is_empty() {
+            return;
+        }
+
+        // An outdated list would undo the change that another proxy has announced.
+        if self.definitions.require_current().await.is_err() || self.list() != list {
             return;
         }
 
@@ -83,6 +87,11 @@ impl Marker {
                 sent.insert(broker, list.clone());
             }
         }
+    }
+
+    fn list(&self) -> String {
+        Vec::from_iter(self.definitions.registry().enforced_topics().take(TOPICS_MAX))
+            .join(SEPARATOR)
     }
 
     async fn send_list(&self, broker: &str, list: &str, is_listed: bool) -> Result<(), Failed> {
