@@ -168,7 +168,7 @@ fn futex(
         }
         libc::FUTEX_WAIT => timeout().map(|timeout| crate::now().saturating_add(timeout)),
         libc::FUTEX_WAIT_BITSET => timeout().map(|time| time.saturating_sub(UPTIME)),
-        other => unimplemented!("the operation {other} on a futex"),
+        other => panic!("the simulation supports only waits and wake-ups of futexes, not {other}"),
     };
 
     if word.load(Ordering::Relaxed) != value {
