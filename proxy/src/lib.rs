@@ -25,6 +25,11 @@ mod services;
 pub use definitions::make_key as make_event_key;
 pub use http::Routes;
 
+/// The features that store state on broker groups. Mirrors move first, because flows and rules may still need their
+/// copies. Archives follow flows, which can publish to a bus until they have left.
+pub const OWNERS: ::admin::scaling::owner::Owners =
+    &[&mirror_api::Retirement, &flow_api::Retirement, &rules::Retirement, &kafka::Retirement];
+
 /// The generated servers of the gRPC services for operators and for health checks.
 pub mod service {
     #![allow(

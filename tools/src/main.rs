@@ -123,7 +123,7 @@ fn main() -> ExitCode {
         None => run_server(ServerCommand::Standalone(Standalone::default())),
         Some(Command::Server(command)) => run_server(command),
         Some(Command::Demo(args)) => exit_code(roles::run(demo::run(args))),
-        Some(Command::Clusters(command)) => cli::run(*command),
+        Some(Command::Clusters(command)) => cli::run(*command, proxy::OWNERS),
         Some(Command::Message(MessageCommand::Stored(command))) => cli::run_message(*command),
         Some(Command::Message(MessageCommand::Timer(args))) => {
             cli::run_simply(async |out| timer::run(*args, out).await)

@@ -3,6 +3,8 @@
 pub(crate) mod losses;
 pub mod retention;
 
+use std::collections::BTreeMap;
+
 use protocol::archives::{self, Part};
 use protocol::body::{MessageQueue, TopicConfig};
 use protocol::retention::Retention;
@@ -11,41 +13,52 @@ use serde_json::Value;
 
 use crate::cluster::BrokerQueue;
 use crate::error::Error;
-use crate::scaling::flows::Configuration;
 use crate::scaling::group::Group;
 use crate::scan::QueueRange;
+use crate::stored::{Definitions, Stored};
 use retention::HOUR_MS;
 
 /// The fields of an archive's record that decide where its events are.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Archive {
-    pub(crate) name: String,
+pub struct Archive {
+    pub name: String,
     bus: String,
     pattern: Option<Value>,
     expr: Option<String>,
     retention_days: i64,
     from_ms: Option<i64>,
     copy_topic: Option<String>,
-    pub(crate) created_ms: i64,
-    pub(crate) moved: Vec<Part>,
+    pub created_ms: i64,
+    pub moved: Vec<Part>,
     #[serde(skip)]
-    pub(crate) bus_topic: String,
+    pub bus_topic: String,
 }
 
 impl Archive {
-    pub(crate) fn all(stored: &Configuration) -> Result<Vec<Self>, Error> {
-        stored.archives.values().map(|record| Self::read(stored, record)).collect()
+    pub fn all(stored: &Definitions) -> Result<Vec<Self>, Error> {
+        let topics = bus_topics(stored)?;
+        let complete = |Stored::<Self> { record, .. }| {
+            let bus_topic = topics.get(&record.bus).unwrap_or(&record.bus).clone();
+            Self { bus_topic, ..record }
+        };
+        Ok(stored.of_kind("archive")?.into_iter().map(complete).collect())
     }
 
-    pub(crate) fn read(stored: &Configuration, record: &Value) -> Result<Self, Error> {
-        let malformed = |error| Error::unreadable("the record of an archive", error);
-        let archive = Self::deserialize(record).map_err(malformed)?;
-        Ok(Self { bus_topic: bus_topic(stored, &archive.bus).to_owned(), ..archive })
+    /// The archives that have a retention.
+    pub fn retaining(stored: &Definitions) -> Result<Vec<Self>, Error> {
+        Ok(Self::all(stored)?.into_iter().filter(|it| it.retention_hours() > 0).collect())
+    }
+
+    /// Like [`Self::retaining`], or `None` while the definitions are being moved. The messages of their buses cannot be
+    /// adopted, because an archive would copy them again from the new queues.
+    pub(crate) async fn of_cluster(any: &Group) -> Result<Option<Vec<Self>>, Error> {
+        let stored = Definitions::read(&any.cluster, &any.cluster.info().await?).await?;
+        (!stored.is_unreadable).then(|| Self::retaining(&stored)).transpose()
     }
 
     /// The topic with the events that have not moved.
-    pub(crate) fn topic(&self) -> &str {
+    pub fn topic(&self) -> &str {
         self.copy_topic.as_deref().unwrap_or(&self.bus_topic)
     }
 
@@ -55,7 +68,7 @@ impl Archive {
     }
 
     /// It is 0 if the archive is only a pattern over its bus.
-    pub(crate) fn retention_hours(&self) -> i64 {
+    pub fn retention_hours(&self) -> i64 {
         self.retention_days.saturating_mul(24)
     }
 
@@ -78,7 +91,7 @@ impl Archive {
     }
 
     /// The offsets of the archive's events in each queue of one of its topics on a group.
-    pub(crate) async fn events(
+    pub async fn events(
         &self,
         group: &Group,
         topic: &str,
@@ -96,11 +109,7 @@ impl Archive {
     }
 
     /// The offsets in each queue of the bus on a group that have yet to be examined for copying.
-    pub(crate) async fn waiting(
-        &self,
-        group: &Group,
-        now_ms: i64,
-    ) -> Result<Vec<QueueRange>, Error> {
+    pub async fn waiting(&self, group: &Group, now_ms: i64) -> Result<Vec<QueueRange>, Error> {
         let Some(topic) = &self.copy_topic else { return Ok(Vec::new()) };
         let checkpoints = archives::checkpoint_topic(topic, &group.name);
         let mut found = Vec::new();
@@ -116,12 +125,22 @@ impl Archive {
     }
 }
 
-pub(crate) fn bus_topic<'a>(stored: &'a Configuration, bus: &'a str) -> &'a str {
-    stored.buses.get(bus).and_then(|it| it["topic"].as_str()).unwrap_or(bus)
+/// The topic of each bus, including the default bus, which needs no record.
+pub(crate) fn bus_topics(stored: &Definitions) -> Result<BTreeMap<String, String>, Error> {
+    #[derive(Deserialize)]
+    struct Bus {
+        topic: Option<String>,
+    }
+
+    let mut topics = BTreeMap::from([("default".to_owned(), "default".to_owned())]);
+    for Stored::<Bus> { name, record, .. } in stored.of_kind("bus")? {
+        topics.insert(name.clone(), record.topic.unwrap_or(name));
+    }
+    Ok(topics)
 }
 
 /// The number of messages in some queues of a group.
-pub(crate) async fn count(group: &Group, queues: &[QueueRange]) -> Result<i64, Error> {
+pub async fn count(group: &Group, queues: &[QueueRange]) -> Result<i64, Error> {
     let mut count = 0;
     for QueueRange { place, offsets, .. } in queues {
         count +=

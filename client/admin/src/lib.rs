@@ -66,6 +66,7 @@ mod sharing;
 mod silence;
 pub mod static_topics;
 pub mod status;
+pub mod stored;
 pub mod text;
 pub mod text_search;
 pub mod topics;

@@ -173,6 +173,6 @@ pub(crate) async fn emptying(cluster: &Cluster, topics: &[&str]) -> Result<Optio
 }
 
 /// Whether a topic holds the state of one mirror on one broker group, as `MIRROR_KIND_ID_BROKER`.
-pub(crate) fn has_state(topic: &str) -> bool {
+pub fn has_state(topic: &str) -> bool {
     mirror_id(topic).is_some() && topic.split('_').count() > 3
 }

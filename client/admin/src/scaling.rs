@@ -3,23 +3,15 @@
 
 mod absent;
 mod add;
-mod archives;
 mod compacted;
-mod copy;
-mod flow_tasks;
-pub(crate) mod flows;
-mod followers;
-pub(crate) mod group;
+pub mod copy;
+pub mod group;
 mod kafka;
-pub(crate) mod kafka_tables;
+pub mod kafka_tables;
 mod left_behind;
-mod mirror_queues;
-mod mirror_readers;
-mod mirror_state;
-mod mirrors;
-mod partitions;
-mod producers;
-mod relocations;
+pub mod mirror_readers;
+pub mod owner;
+pub mod partitions;
 mod remove;
 mod report;
 mod retained;
@@ -31,7 +23,7 @@ mod topic_records;
 pub use add::{AddOptions, AddPlan};
 pub use protocol::body::scaling::Phase;
 pub use remove::{Removal, RemoveOptions, RemovePlan};
-pub use report::{Dependent, DependentKind, Handling, RetireReport};
+pub use report::{Dependent, DependentKind, Handling, RetireReport, Rows};
 pub use retire::{DEFAULT_GRACE, RetireOptions, RetirePlan};
 
 /// Receives the description of each step of a long operation.

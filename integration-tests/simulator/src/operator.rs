@@ -45,7 +45,9 @@ pub(crate) async fn command(site: &Site, line: &str) {
         match command {
             cli::Command::Topic(args) => Ok(cli::manage::topic::run(args, log).await?),
             cli::Command::Group(args) => Ok(cli::manage::group::run(args, log).await?),
-            cli::Command::Cluster(args) => Ok(cli::manage::cluster::run(args, log).await?),
+            cli::Command::Cluster(args) => {
+                Ok(cli::manage::cluster::run(args, proxy::OWNERS, log).await?)
+            }
             _ => bail!("the simulator does not run this command"),
         }
     };

@@ -81,6 +81,37 @@ fn committed(client: &mut Client, topic: &str) -> i32 {
     both.split_once("note").unwrap_or_else(|| panic!("{topic}: {both}")).0.parse().unwrap()
 }
 
+#[test]
+fn a_flow_that_reads_kafka_continues_on_the_target() {
+    let outside = Site::standalone(&[]);
+    let mut client = outside.client();
+    retry(|| client.create("orders", 1, &[]));
+    let id = retry(|| client.producer_id());
+    send(&mut client, "orders", id, 0);
+
+    let mut site = Site::cluster(1, 1);
+    site.shell.apply(&format!(
+        "topics: [{{name: out, queues: 1}}]
+flows:
+- name: import
+  source: {{type: kafka, config: {{brokers: '{}', topic: orders, start: earliest}}}}
+  targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]",
+        outside.shell.proxy
+    ));
+    site.shell.wait_for("out", 1);
+
+    site.brokers.push(site.start_broker(1));
+    site.shell.ok(RETIRE, "");
+    site.brokers[0].kill();
+
+    send(&mut client, "orders", id, 1);
+    let mut bodies = site.shell.wait_for("out", 2);
+    bodies.sort();
+    assert_eq!(bodies, numbers(2));
+    let keys = site.shell.ok("sub FLOW_TASKS_broker-1 --since start --no-follow -o json", "");
+    assert!(keys.contains("source/kafka/first-partitions"), "{keys}");
+}
+
 /// Checks that a producer, and a group that has read everything, continue at `end`.
 fn assert_continues(client: &mut Client, topic: &str, id: i64, end: i32) {
     assert_eq!(

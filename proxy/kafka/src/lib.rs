@@ -22,6 +22,7 @@ mod old_versions;
 mod producers;
 mod proxies;
 mod receipts;
+mod retirement;
 mod sasl;
 mod scram_keys;
 mod server;
@@ -43,6 +44,7 @@ use remoting::process::Shutdown;
 pub use connection::{Peer, serve};
 pub use kafka_core::METRICS;
 pub use kafka_core::server::{Config, Host};
+pub use retirement::Retirement;
 pub use server::Server;
 
 impl Server {

@@ -17,6 +17,7 @@ mod metrics;
 mod migration;
 mod names;
 mod plan;
+mod retirement;
 mod settings;
 pub mod tables;
 mod tracking;
@@ -32,6 +33,7 @@ pub use control::dead_letters::{Redirection, Settled, Settlement};
 pub use kinds::KINDS;
 pub use metrics::METRICS;
 pub use plan::standby::Sources;
+pub use retirement::Retirement;
 pub use settings::KEYS;
 pub use tracking::{
     Attempt, AttemptOutcome, DeadLetterIndex, RuleDeadLetter, RuleTrace, TargetDeadLetters,

@@ -93,8 +93,8 @@ impl Command {
     }
 }
 
-/// Runs a command and returns its exit status.
-pub fn run(command: Command) -> ExitCode {
+/// Runs a command and returns its exit status. `owners` are the features that have state on broker groups.
+pub fn run(command: Command, owners: admin::scaling::owner::Owners) -> ExitCode {
     let is_data = command.writes_data() && !std::io::stdout().is_terminal();
     exit_code(on_runtime_as(is_data, command.streams(), async |out| match command {
         Command::Pub(args) => publish::run(args, out).await.map(|()| None),
@@ -102,7 +102,9 @@ pub fn run(command: Command) -> ExitCode {
         Command::Topic(args) => Ok(manage::topic::run(args, out).await.map(|()| None)?),
         Command::Group(args) => Ok(manage::group::run(args, out).await.map(|()| None)?),
         Command::Dead(args) => dead::run(*args, out).await.map(|()| None),
-        Command::Cluster(args) => Ok(manage::cluster::run(args, out).await.map(|()| None)?),
+        Command::Cluster(args) => {
+            Ok(manage::cluster::run(args, owners, out).await.map(|()| None)?)
+        }
         Command::User(args) => Ok(manage::user::run(args, out).await.map(|()| None)?),
         Command::Status(args) => Ok(manage::status::run(args, out).await?),
         Command::Doctor(args) => Ok(doctor::run(args, out).await?),

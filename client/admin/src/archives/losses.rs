@@ -11,8 +11,8 @@ use super::{Archive, count};
 use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::hazard::Hazard;
-use crate::scaling::flows::Configuration;
 use crate::scaling::group::Group;
+use crate::stored::Definitions;
 use crate::text::counted;
 use crate::{hidden, masters};
 
@@ -84,7 +84,7 @@ pub(crate) async fn reducing(cluster: &Cluster, changes: &[Reduction]) -> Vec<Ha
 }
 
 async fn count_reduced(cluster: &Cluster, changes: &[Reduction]) -> Result<Vec<Hazard>, Error> {
-    let stored = Configuration::read(cluster, &cluster.info().await?).await?;
+    let stored = Definitions::read(cluster, &cluster.info().await?).await?;
     let mut hidden = Vec::new();
     let mut expiring = Vec::new();
     for archive in Archive::all(&stored)? {
@@ -114,7 +114,7 @@ async fn count_reduced(cluster: &Cluster, changes: &[Reduction]) -> Result<Vec<H
 pub(crate) async fn emptying(
     cluster: &Cluster,
     info: &ClusterInfo,
-    stored: &Configuration,
+    stored: &Definitions,
     topics: &[&str],
 ) -> Result<Option<Hazard>, Error> {
     let mut losses = Vec::new();

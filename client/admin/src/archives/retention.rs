@@ -41,7 +41,7 @@ impl BrokerRetention {
         Fields::default().with(WITH_REPLICAS, "true")
     }
 
-    pub(crate) async fn read(cluster: &Cluster, address: &str) -> Result<Self, Error> {
+    pub async fn read(cluster: &Cluster, address: &str) -> Result<Self, Error> {
         let code = RequestCode::GetBrokerConfig;
         let reply = cluster.with_fields(address, code, Self::request_fields(), Vec::new()).await?;
         Ok(Self::of_reply(&reply))

@@ -8,18 +8,19 @@ use protocol::ordering::is_fifo;
 use serde::Serialize;
 
 use super::Progress;
-use super::flows::Configuration;
 use super::group::{Group, TIMEOUT};
+use super::owner::Owners;
 use super::spread::Spread;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::order_keys::{is_declared_ordered, moved_keys};
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub struct AddOptions {
     /// Leaves the topics with ordered messages on their current groups.
     pub skip_ordered: bool,
+    pub owners: Owners,
 }
 
 /// The names of everything that a group receives, and of the topics that it does not.
@@ -44,6 +45,8 @@ pub struct AddPlan {
     pub hazards: Vec<Hazard>,
     #[serde(skip)]
     parts: (ClusterInfo, Vec<Group>, Group, Spread),
+    #[serde(skip)]
+    owners: Owners,
 }
 
 impl Admin {
@@ -102,6 +105,7 @@ impl Admin {
             static_topics: spread.static_topics.iter().cloned().collect(),
             warnings,
             parts: (info, from, to, spread),
+            owners: options.owners,
         })
     }
 
@@ -125,8 +129,9 @@ impl AddPlan {
     /// After an error, a new plan continues with the rest.
     pub async fn apply(&self, progress: Progress<'_>) -> Result<(), Error> {
         let (info, from, to, spread) = &self.parts;
-        // Flows ignore a retired group that had the same name.
-        Configuration::read(&to.cluster, info).await?.forget(&to.name).await?;
+        for owner in self.owners {
+            owner.readmit(to, info).await?;
+        }
         spread.apply(from, to, progress).await
     }
 }

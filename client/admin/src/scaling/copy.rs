@@ -6,27 +6,29 @@ use std::collections::BTreeMap;
 use protocol::body::scaling::{GroupStatus, ImportCursor, ScalingChange, StoredRange};
 use protocol::header::offset::QueryConsumerOffset;
 use protocol::header::scaling::ImportRecords;
-use protocol::properties;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
 use super::group::{Group, records};
 use super::mirror_readers::Readers;
+use super::owner::Owners;
 use crate::cluster::body;
 use crate::error::Error;
 
 /// The two groups of a retirement.
-#[derive(Debug)]
-pub(super) struct Mover {
-    pub(super) source: Group,
-    pub(super) target: Group,
-    pub(super) retirement: i64,
+#[derive(Debug, Clone)]
+pub struct Mover {
+    pub source: Group,
+    pub target: Group,
+    /// The id of the retirement, or 0 before it has begun.
+    pub retirement: i64,
+    pub(super) owners: Owners,
 }
 
 impl Mover {
     /// Stores records of a queue on the target. Without records, it only returns the cursor.
-    pub(super) async fn import(
+    pub async fn import(
         &self,
         queue: (&str, i32),
         records: Vec<u8>,
@@ -138,21 +140,15 @@ impl Mover {
         }
     }
 
-    /// Whether a record is a rule's dead letter that has been redriven. `known` caches the offsets of one queue.
+    /// Whether a record is a dead letter that has been redriven. `known` caches the offsets of one queue.
     async fn is_redriven(
         &self,
         record: &Record<'_>,
         known: &mut BTreeMap<String, i64>,
     ) -> Result<bool, Error> {
-        if !record.topic.starts_with(protocol::internal::EVENT_DEAD_PREFIX) {
+        let Some(group) = self.owners.iter().find_map(|owner| owner.redriven_group(record)) else {
             return Ok(false);
-        }
-        let text = |name| properties::get_str(record.properties, name).unwrap_or_default();
-        let group = protocol::deliveries::redriven_group(
-            text("EB_BUS"),
-            text("EB_RULE"),
-            text("EB_TARGET"),
-        );
+        };
         if !known.contains_key(&group) {
             let request = QueryConsumerOffset {
                 consumer_group: group.clone(),

@@ -27,15 +27,15 @@ pub(super) const CLAIMS: &str = "FERROMQ_COMPACTED_TOPICS";
 const PULL_MESSAGES: i32 = 512;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Group {
-    pub(crate) cluster: Cluster,
-    pub(crate) name: String,
-    pub(crate) address: String,
+pub struct Group {
+    pub cluster: Cluster,
+    pub name: String,
+    pub address: String,
 }
 
 impl Group {
     /// Fails if the group has no registered master.
-    pub(crate) fn of(cluster: &Cluster, info: &ClusterInfo, name: &str) -> Result<Self, Error> {
+    pub fn of(cluster: &Cluster, info: &ClusterInfo, name: &str) -> Result<Self, Error> {
         let master = info.broker_addr_table.get(name).and_then(|it| it.broker_addrs.get(&0));
         if let Some(group) =
             info.broker_addr_table.get(name).filter(|it| it.broker_addrs.is_empty())
@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// The names of the other groups in the cluster of `name`. Fails if `name` is unknown.
-    pub(super) fn peers(info: &ClusterInfo, name: &str) -> Result<Vec<String>, Error> {
+    pub fn peers(info: &ClusterInfo, name: &str) -> Result<Vec<String>, Error> {
         let groups = &info.broker_addr_table;
         let own = groups.get(name).ok_or_else(|| {
             let known = groups.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
@@ -71,30 +71,30 @@ impl Group {
     }
 
     /// Returns `None` for RocketMQ.
-    pub(crate) async fn status(&self) -> Result<Option<GroupStatus>, Error> {
+    pub async fn status(&self) -> Result<Option<GroupStatus>, Error> {
         match self.cluster.plain(&self.address, RequestCode::GetGroupStatus, Vec::new()).await {
             Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => Ok(None),
             reply => body(&reply?).map(Some),
         }
     }
 
-    pub(super) async fn dependents(&self) -> Result<Dependents, Error> {
+    pub async fn dependents(&self) -> Result<Dependents, Error> {
         let reply = self.cluster.plain(&self.address, RequestCode::GetDependents, Vec::new()).await;
         body(&reply.map_err(|it| it.with_upgrade_advice("be retired"))?)
     }
 
-    pub(super) async fn change(&self, change: ScalingChange) -> Result<GroupStatus, Error> {
+    pub async fn change(&self, change: ScalingChange) -> Result<GroupStatus, Error> {
         let code = RequestCode::ApplyScalingChange;
         let json = json::write(&change, Dialect::Standard);
         body(&self.cluster.plain(&self.address, code, json).await?)
     }
 
-    pub(crate) async fn set_status(&self, status: GroupStatus) -> Result<GroupStatus, Error> {
+    pub async fn set_status(&self, status: GroupStatus) -> Result<GroupStatus, Error> {
         self.change(ScalingChange { status: Some(status), ..ScalingChange::default() }).await
     }
 
     /// All topics, with the mappings of the static ones.
-    pub(super) async fn topics(&self) -> Result<TopicConfigAndMappingSerializeWrapper, Error> {
+    pub async fn topics(&self) -> Result<TopicConfigAndMappingSerializeWrapper, Error> {
         let mut all = TopicConfigAndMappingSerializeWrapper::default();
         let add = |page| {
             let page: TopicConfigAndMappingSerializeWrapper = body(&page)?;
@@ -108,7 +108,7 @@ impl Group {
     }
 
     /// The committed offsets by topic, group and queue.
-    pub(super) async fn offsets(&self) -> Result<Offsets, Error> {
+    pub async fn offsets(&self) -> Result<Offsets, Error> {
         let all = self.cluster.all_consume_stats(&self.address, false).await?;
         let mut offsets = Offsets::new();
         for (group, stats) in all.consume_stats_list.into_iter().flatten() {
@@ -122,7 +122,7 @@ impl Group {
 
     /// Reads the next records that have one of `tags`, and moves `offset` past them. Returns `None` at the end of the
     /// queue, and if the topic does not exist.
-    pub(super) async fn read(
+    pub async fn read(
         &self,
         queue: (&str, i32),
         tags: &str,
@@ -157,7 +157,7 @@ impl Group {
     }
 
     /// The offset and the value of each key in a queue of a compacted topic.
-    pub(super) async fn values(&self, queue: (&str, i32)) -> Result<Values, Error> {
+    pub async fn values(&self, queue: (&str, i32)) -> Result<Values, Error> {
         let mut values = Values::new();
         let mut offset = 0;
         while let Some(bytes) = self.read(queue, "*", &mut offset).await? {
@@ -172,11 +172,7 @@ impl Group {
     }
 
     /// The offset and the value of one key.
-    pub(crate) async fn get(
-        &self,
-        topic: &str,
-        key: &str,
-    ) -> Result<Option<(i64, Vec<u8>)>, Error> {
+    pub async fn get(&self, topic: &str, key: &str) -> Result<Option<(i64, Vec<u8>)>, Error> {
         let request = ReadKey { broker_name: None, topic: topic.to_owned(), key: key.to_owned() };
         let reply = match self.cluster.ask(&self.address, &request).await {
             Err(error) if error.is(ReplyCode::TopicNotExist) => return Ok(None),
@@ -186,7 +182,7 @@ impl Group {
     }
 
     /// Stores values together, provided that the first key is at the offset `expected`. Returns its new offset.
-    pub(super) async fn put(
+    pub async fn put(
         &self,
         topic: &str,
         expected: Option<i64>,
@@ -208,11 +204,11 @@ impl Group {
     }
 }
 
-pub(super) type Offsets = BTreeMap<String, BTreeMap<String, BTreeMap<i32, i64>>>;
-pub(super) type Values = BTreeMap<String, (i64, Vec<u8>)>;
+pub type Offsets = BTreeMap<String, BTreeMap<String, BTreeMap<i32, i64>>>;
+pub type Values = BTreeMap<String, (i64, Vec<u8>)>;
 
 /// Decodes stored records, each with its bytes.
-pub(super) fn records(mut rest: &[u8]) -> Result<Vec<(Record<'_>, &[u8])>, Error> {
+pub fn records(mut rest: &[u8]) -> Result<Vec<(Record<'_>, &[u8])>, Error> {
     let mut all = Vec::new();
     while !rest.is_empty() {
         let (record, size) =

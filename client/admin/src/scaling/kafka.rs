@@ -19,7 +19,7 @@ use super::copy::Mover;
 use super::group::Group;
 use super::report::{DependentKind, Handling, Rows};
 use super::static_topics::UNMOVABLE;
-use super::{partitions, producers, retained};
+use super::{partitions, retained};
 use crate::cluster::body;
 use crate::error::Error;
 use crate::hazard::Hazard;
@@ -57,7 +57,7 @@ pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard
         .collect())
 }
 
-/// Adds the rows for partitions and transactions. Unconsumed records leave `all`, because that step changes offsets.
+/// Adds the rows for partitions. Unconsumed records leave `all`, because that step changes offsets.
 pub(super) async fn add_rows(
     source: &Group,
     all: &mut Dependents,
@@ -73,10 +73,6 @@ pub(super) async fn add_rows(
         if let count @ 1.. = ranges.map(|it| it.end - it.start).sum::<i64>() {
             rows.add(DependentKind::Unconsumed, &topic, Some(count), (Handling::Manual, UNMOVABLE));
         }
-    }
-    if producers::has_staged(source).await? {
-        let detail = "they end at their commit, abort or timeout, which needs a running proxy";
-        rows.add(DependentKind::Transactions, "of Kafka producers", None, (Handling::Wait, detail));
     }
     Ok(())
 }

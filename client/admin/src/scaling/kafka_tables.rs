@@ -4,37 +4,35 @@ use std::collections::BTreeMap;
 
 use protocol::kafka::{CONFIG_TOPIC, TopicRecord};
 use protocol::perm;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::group::Group;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::scope::Scope;
+use crate::stored::Key;
 
 /// A key in the topic with the partition tables, which proxies change too.
 #[derive(Debug)]
-pub(crate) struct Entry {
-    holder: Group,
-    key: String,
-    revision: Option<i64>,
+pub struct Entry {
+    key: Key,
     pub(crate) value: Value,
 }
 
 impl Entry {
     /// Returns `None` if no Kafka client has used the cluster.
-    pub(crate) async fn read(cluster: &Cluster, key: String) -> Result<Option<Self>, Error> {
+    pub async fn read(cluster: &Cluster, key: String) -> Result<Option<Self>, Error> {
         let Some((holder, _)) = Box::pin(holder(cluster)).await? else { return Ok(None) };
-        let (revision, bytes) = holder.get(CONFIG_TOPIC, &key).await?.unzip();
-        let change: Value = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
-        Ok(Some(Self { holder, key, revision, value: change["value"].clone() }))
+        let row = holder.get(CONFIG_TOPIC, &key).await?;
+        let row = row.as_ref().map(|(offset, body)| (*offset, body));
+        let (key, value) = Key::parse(&holder, CONFIG_TOPIC, key, row)?;
+        Ok(Some(Self { key, value }))
     }
 
     /// Fails if the key has changed since it was read.
-    pub(super) async fn save(&mut self, value: Value) -> Result<(), Error> {
+    pub async fn save(&mut self, value: Value) -> Result<(), Error> {
         if value != self.value {
-            let change = json!({"after": self.revision, "value": value}).to_string();
-            let values = [(self.key.as_str(), change.as_bytes())];
-            self.revision = self.holder.put(CONFIG_TOPIC, self.revision, &values).await?;
+            self.key.save(value.clone()).await?;
             self.value = value;
         }
         Ok(())
@@ -49,11 +47,10 @@ pub(crate) async fn topic_records(
     let Some((holder, queues)) = Box::pin(holder(cluster)).await? else { return Ok(records) };
 
     for queue in 0..queues {
-        for (key, (_, bytes)) in holder.values((CONFIG_TOPIC, queue)).await? {
-            let Some(topic) = key.strip_prefix("topic/") else { continue };
-            let change: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-            let record = serde_json::from_value(change["value"].clone()).ok();
-            records.extend(record.map(|record| (topic.to_owned(), record)));
+        for (key, (offset, body)) in holder.values((CONFIG_TOPIC, queue)).await? {
+            let Some(topic) = key.strip_prefix("topic/").map(str::to_owned) else { continue };
+            let (_, value) = Key::parse(&holder, CONFIG_TOPIC, key, Some((offset, &body)))?;
+            records.extend(serde_json::from_value(value).ok().map(|record| (topic, record)));
         }
     }
     Ok(records)

@@ -7,16 +7,16 @@ use protocol::body::scaling::{DEPENDENTS_MAX, Dependents, StoredTopic};
 use protocol::internal::EVENT_HISTORY_TOPIC;
 use protocol::name::TRACE_TOPIC;
 
-use super::flows::Configuration;
 use super::report::{Dependent, DependentKind, Handling, Rows, counts};
-use crate::archives::{Archive, bus_topic};
+use crate::archives::{Archive, bus_topics};
 use crate::error::Error;
 use crate::figures::is_system_topic;
+use crate::stored::Definitions;
 
 /// With `skip_unconsumed`, the messages in `all.unconsumed` stay too.
 pub(super) fn list(
     info: &ClusterInfo,
-    stored: &Configuration,
+    stored: &Definitions,
     all: &Dependents,
     skip_unconsumed: bool,
 ) -> Result<Vec<Dependent>, Error> {
@@ -24,8 +24,7 @@ pub(super) fn list(
     let mut add = |kind, name: &str, count, detail: &str| {
         rows.add(kind, name, Some(count), (Handling::Stay, detail));
     };
-    let names = stored.buses.keys().map(String::as_str).chain(["default"]);
-    let buses = BTreeSet::from_iter(names.map(|bus| bus_topic(stored, bus)));
+    let buses = BTreeSet::from_iter(bus_topics(stored)?.into_values());
     let unconsumed = counts(all, &all.unconsumed);
     let mut staying = BTreeMap::new();
     for StoredTopic { topic, messages, reserved_hours } in &all.stored {

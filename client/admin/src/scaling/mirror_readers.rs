@@ -22,27 +22,27 @@ const ADVICE: &str = "it must copy the rest and release the group; resume it if 
 
 /// The mirrors that are registered at a group.
 #[derive(Debug)]
-pub(super) struct Readers(pub(super) Vec<Registration>);
+pub struct Readers(pub Vec<Registration>);
 
 impl Readers {
     /// Reads the positions in one topic, or in all.
-    pub(super) async fn of(group: &Group, topic: Option<&str>) -> Result<Self, Error> {
+    pub async fn of(group: &Group, topic: Option<&str>) -> Result<Self, Error> {
         let found = mirrors::registered(&group.cluster, &group.address, topic).await?;
         Ok(Self(found.unwrap_or_default()))
     }
 
-    pub(super) async fn without_positions(group: &Group) -> Result<Self, Error> {
+    pub async fn without_positions(group: &Group) -> Result<Self, Error> {
         Self::of(group, Some(NO_TOPIC)).await
     }
 
     /// Whether a range must stay, because its purge would leave a gap for a mirror.
-    pub(super) fn wait_for(&self, range: &StoredRange) -> bool {
+    pub fn wait_for(&self, range: &StoredRange) -> bool {
         let queue = (range.topic.as_str(), range.queue_id);
         self.0.iter().any(|it| needs(it, queue.0) && position(it, queue).next < range.end)
     }
 
     /// Appends a record that moves from one group to another. It names the mirrors that must not copy it again.
-    pub(super) fn mark(
+    pub fn mark(
         &self,
         (record, bytes): (&Record<'_>, &[u8]),
         (from, to, retirement): (&Group, &Group, i64),

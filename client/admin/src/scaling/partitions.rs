@@ -16,18 +16,18 @@ use protocol::reply::ReplyCode;
 use protocol::retention::Retention;
 use remoting::clock;
 
-use super::archives;
 use super::copy::Mover;
 use super::group::Group;
 use super::kafka_tables::Entry;
+use crate::archives::Archive;
 use crate::error::Error;
 use crate::topics::QUEUES;
 use crate::update::{additions, copy_topic};
 
-pub(super) type Topics = BTreeMap<String, TopicConfig>;
+pub type Topics = BTreeMap<String, TopicConfig>;
 
 /// The topics of a group whose queues must continue elsewhere.
-pub(super) async fn topics(source: &Group) -> Result<Topics, Error> {
+pub async fn topics(source: &Group) -> Result<Topics, Error> {
     let all = source.topics().await?;
     let status = source.status().await?.unwrap_or_default();
     let must_continue = |config: &TopicConfig| {
@@ -46,7 +46,7 @@ pub(super) async fn topics(source: &Group) -> Result<Topics, Error> {
     if !found.values().all(must_continue) {
         // The messages of an archived bus do not move, so it needs no new queues. Until the archives can be read, any
         // topic may be such a bus.
-        let archives = Box::pin(archives::of_cluster(source)).await?;
+        let archives = Box::pin(Archive::of_cluster(source)).await?;
         let is_unarchived = |topic: &String| {
             archives.as_ref().is_some_and(|all| all.iter().all(|it| it.bus_topic != *topic))
         };
@@ -97,7 +97,7 @@ pub(super) async fn first_free(target: &Group, config: &TopicConfig) -> Result<i
 }
 
 /// Moves the pending topics that `selects` accepts.
-pub(super) async fn move_all(
+pub async fn move_all(
     mover: &Mover,
     status: &mut GroupStatus,
     selects: &(dyn Fn(&str) -> bool + Sync),

@@ -15,6 +15,7 @@ use protocol::wildcard;
 use remoting::clock;
 
 use super::group::Group;
+use super::owner::Owners;
 use super::report::Dependent;
 use super::retire::{DEFAULT_GRACE, RetireOptions};
 use crate::cluster::Cluster;
@@ -25,10 +26,11 @@ use crate::hazard::Hazard;
 use crate::masters::QUERY_TIMEOUT;
 use crate::settings;
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub struct RemoveOptions {
     /// The brokers are about to be stopped: the plan only elects the masters that stay.
     pub prepare: bool,
+    pub owners: Owners,
 }
 
 /// A planned removal of brokers.
@@ -95,7 +97,8 @@ impl Admin {
             let Some(removal) = Removal::new(broker, state, addresses) else { continue };
             let hazard = if removal.is_whole_group {
                 let has_left = known.get(broker).is_some_and(|entry| entry.has_left());
-                Box::pin(self.unless_retired(&info, broker, state, has_left)).await?
+                Box::pin(self.unless_retired(&info, broker, state, has_left, options.owners))
+                    .await?
             } else {
                 unless_safe(&removal, state)
             };
@@ -138,6 +141,7 @@ impl Admin {
         broker: &str,
         state: &ReplicasInfo,
         has_left: bool,
+        owners: Owners,
     ) -> Result<Option<Hazard>, Error> {
         let hazard = |dependents| Hazard::UnretiredBroker { broker: broker.to_owned(), dependents };
         if running_master(state).is_none() {
@@ -149,17 +153,28 @@ impl Admin {
         let is_retired = has_left && status.is_some_and(|status| status.phase == Phase::Retired);
 
         // The record decides if the list fails, as it does once the group's target has left too.
-        let dependents = Box::pin(self.dependents_of(broker, is_retired)).await.unwrap_or_default();
+        let dependents =
+            Box::pin(self.dependents_of(broker, is_retired, owners)).await.unwrap_or_default();
         let is_needed = !is_retired || !dependents.is_empty();
         Ok(is_needed.then(|| hazard(Some(dependents.iter().map(Dependent::title).collect()))))
     }
 
     /// Lists what a retirement of the group would wait for. It changes nothing.
-    async fn dependents_of(&self, broker: &str, is_retired: bool) -> Result<Vec<Dependent>, Error> {
+    async fn dependents_of(
+        &self,
+        broker: &str,
+        is_retired: bool,
+        owners: Owners,
+    ) -> Result<Vec<Dependent>, Error> {
         // A finished retirement has moved the unconsumed messages, or was told to leave them.
         let skip_unconsumed = is_retired;
-        let options =
-            RetireOptions { target: None, grace: DEFAULT_GRACE, skip_unconsumed, cancel: false };
+        let options = RetireOptions {
+            target: None,
+            grace: DEFAULT_GRACE,
+            skip_unconsumed,
+            cancel: false,
+            owners,
+        };
         let plan = Box::pin(self.plan_retire_broker(broker, options)).await?;
 
         let report = if is_retired {

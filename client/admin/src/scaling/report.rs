@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use protocol::attributes::is_compacted;
-use protocol::body::scaling::{Dependents, Phase, StoredRange};
+use protocol::body::scaling::{Dependents, Phase, StoredRange, Unread};
 use protocol::name::{self, EVENT_RULES_TOPIC};
 use serde::Serialize;
 
 use super::add::of_users;
-use super::flows::Configuration;
 use super::spread::Spread;
+use crate::stored::Definitions;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -100,10 +100,10 @@ pub(super) fn counts<'a>(all: &Dependents, ranges: &'a [StoredRange]) -> BTreeMa
 
 /// Collects the rows of a report.
 #[derive(Debug, Default)]
-pub(super) struct Rows(pub(super) Vec<Dependent>);
+pub struct Rows(pub Vec<Dependent>);
 
 impl Rows {
-    pub(super) fn add(
+    pub fn add(
         &mut self,
         kind: DependentKind,
         name: &str,
@@ -119,24 +119,21 @@ impl Rows {
         });
     }
 
+    pub fn add_unread(&mut self, unread: &Unread, how: (Handling, &str)) {
+        let name = format!("{} in {}", unread.group, unread.topic);
+        self.add(DependentKind::Unread, &name, Some(unread.messages), how);
+    }
+
     pub(super) fn add_messages(&mut self, all: &Dependents) {
         for it in &all.unread {
             let how = match it.active {
                 true => (Handling::Wait, "its consumers are reading them"),
-                false if it.group.starts_with("EVENTBRIDGE%") => {
-                    (Handling::Manual, "events wait for a rule; resume it, or start a proxy")
-                }
                 false => (
                     Handling::Manual,
                     "no consumer is running; start one, make the group forget the topic, or reset or delete the group",
                 ),
             };
-            self.add(
-                DependentKind::Unread,
-                &format!("{} in {}", it.group, it.topic),
-                Some(it.messages),
-                how,
-            );
+            self.add_unread(it, how);
         }
         if all.transactions > 0 {
             let how = (
@@ -169,12 +166,7 @@ impl Rows {
         }
     }
 
-    pub(super) fn add_configuration(
-        &mut self,
-        spread: &Spread,
-        stored: &Configuration,
-        broker: &str,
-    ) {
+    pub(super) fn add_configuration(&mut self, spread: &Spread, stored: &Definitions) {
         let missing = (Handling::Move, "the target lacks it");
         let topics =
             of_users(spread.topics.keys()).into_iter().map(|it| (DependentKind::Topic, it));
@@ -191,8 +183,9 @@ impl Rows {
                 let advice = "RocketMQ created this topic without compaction; export the rules, delete the topic and its marker, and import them";
                 self.add(DependentKind::Rules, topic, None, (Handling::Manual, advice));
             } else if topic == EVENT_RULES_TOPIC {
-                let kinds = stored.counts.iter().map(|(kind, count)| format!("{kind}: {count}"));
-                let count = stored.counts.values().sum::<usize>() as i64;
+                let counts = stored.counts();
+                let kinds = counts.iter().map(|(kind, count)| format!("{kind}: {count}"));
+                let count = counts.values().sum::<usize>() as i64;
                 self.add(
                     DependentKind::Rules,
                     topic,
@@ -204,13 +197,6 @@ impl Rows {
                               consumers may receive some values again, unless it is a topic of Kafka clients";
                 self.add(DependentKind::CompactedTopic, topic, None, (Handling::Move, detail));
             }
-        }
-        for flow in stored.flows.iter().filter(|it| !it.has_left(broker)) {
-            let detail = match flow.record["paused"] == true {
-                true => "its tasks move when it has no events left here; resume it if they do not",
-                false => "its tasks and state move when the other messages are gone",
-            };
-            self.add(DependentKind::Flow, &flow.name, None, (Handling::Move, detail));
         }
     }
 }

@@ -17,7 +17,8 @@ use remoting::clock;
 use super::copy::Mover;
 use super::group::{Group, records};
 use super::mirror_readers::Readers;
-use super::{archives, partitions, topic_records};
+use super::{partitions, topic_records};
+use crate::archives::Archive;
 use crate::error::Error;
 use crate::hazard::Hazard;
 use crate::pull::Pull;
@@ -41,7 +42,7 @@ pub(super) async fn topics(source: &Group) -> Result<partitions::Topics, Error> 
     });
 
     if found.keys().any(|topic| ordinary.contains_key(topic)) {
-        let archives = archives::of_cluster(source).await?.unwrap_or_default();
+        let archives = Archive::of_cluster(source).await?.unwrap_or_default();
         let is_archived = |topic: &String| archives.iter().any(|it| it.bus_topic == *topic);
         found.retain(|topic, _| !(ordinary.contains_key(topic) && is_archived(topic)));
     }
@@ -71,7 +72,7 @@ pub(super) async fn hazard(source: &Group, target: &Group) -> Result<Option<Haza
     left.retain(|topic, config| partitions::is_retained(config) && !moving.contains_key(topic));
     if !left.is_empty() {
         // An archive that has its events in the bus's topic moves them itself.
-        for archive in archives::of_cluster(source).await?.unwrap_or_default() {
+        for archive in Archive::of_cluster(source).await?.unwrap_or_default() {
             left.retain(|_, config| !archive.covers(config));
         }
     }

@@ -2,32 +2,27 @@
 
 use std::time::Duration;
 
-use protocol::body::ClusterInfo;
-use protocol::body::scaling::{
-    Dependents, GroupStatus, Phase, Retirement, ScalingChange, StoredRange,
-};
-use protocol::flows::{self, KEY_QUEUES};
+use protocol::body::scaling::{Dependents, GroupStatus, Phase, Retirement, ScalingChange};
 use protocol::kafka::CONFIG_TOPIC;
 use remoting::clock;
 
 use super::copy::Mover;
-use super::flow_tasks::{self, FlowMover};
-use super::flows::Configuration;
-use super::group::{Group, TIMEOUT, Values};
+use super::group::{Group, TIMEOUT};
 use super::mirror_readers::{self, Readers};
-use super::mirrors::{self, Survey};
+use super::owner::{Owners, Round, Stage};
 use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
 use super::{
-    Progress, absent, archives, compacted, followers, kafka, left_behind, mirror_state, partitions,
-    producers, relocations, retained, static_topics, topic_records,
+    Progress, absent, compacted, kafka, left_behind, partitions, retained, static_topics,
+    topic_records,
 };
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
-use crate::mirrors::has_state;
+use crate::stored::Definitions;
 
+const SILENT: Progress<'static> = &|_| ();
 /// Clients refresh their routes every 30 seconds, and a proxy's copy can lag by 20 seconds more.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(60);
 /// A message can be between two lists of a report, so a second report after this pause must be empty too.
@@ -45,6 +40,7 @@ pub struct RetireOptions {
     pub skip_unconsumed: bool,
     /// The plan is made for [`RetirePlan::cancel`].
     pub cancel: bool,
+    pub owners: Owners,
 }
 
 /// A retirement that may have begun earlier.
@@ -113,13 +109,13 @@ impl Admin {
         let target = target.map_err(Error::Invalid)?.clone();
         let mut hazards = Vec::new();
         if earlier.is_none() {
-            let [from, to] = [&broker, &target].map(|it| Group::of(&cluster, &info, it));
-            let from = from?;
-            let to = to?;
-            Box::pin(mirrors::refuse_users(&info, (&from, &to))).await?;
-            hazards = Box::pin(kafka::hazards(&from, &to)).await?;
-            hazards.extend(Box::pin(retained::hazard(&from, &to)).await?);
-            hazards.extend(Box::pin(topic_records::hazard(&from)).await?);
+            let round = &mut read_round(&cluster, [&broker, &target], options.owners).await?;
+            round.advance(Stage::Planned, SILENT).await?;
+
+            let Mover { source, target, .. } = &round.mover;
+            hazards = Box::pin(kafka::hazards(source, target)).await?;
+            hazards.extend(Box::pin(retained::hazard(source, target)).await?);
+            hazards.extend(Box::pin(topic_records::hazard(source)).await?);
         }
         // The start of a retirement and its cancellation change the queues that producers use.
         if options.cancel == earlier.is_some() {
@@ -142,7 +138,7 @@ impl RetirePlan {
     pub async fn report(&self) -> Result<RetireReport, Error> {
         let mut report = self.obstacles().await?;
         let mut rows = Rows::default();
-        let source = self.connect().await?.1.source;
+        let source = self.round().await?.mover.source;
         for topic in Box::pin(retained::topics(&source)).await?.into_keys() {
             let ranges = retained::ranges(&source, &topic).await?;
             if let count @ 1.. = ranges.iter().map(|it| it.end - it.start).sum::<i64>() {
@@ -160,14 +156,18 @@ impl RetirePlan {
 
     /// The report without the messages that move when nothing else depends on the group.
     pub(super) async fn obstacles(&self) -> Result<RetireReport, Error> {
-        let (info, mover, _) = self.connect().await?;
-        let Mover { source, target, .. } = &mover;
-        let mut all = self.dependents(source).await?;
+        let mut round = self.round().await?;
+        let stored = list_dependents(&mut round).await?;
+        Box::pin(absent::add_unread(&round.info, &round.mover.source, &mut round.dependents))
+            .await?;
+
         let mut rows = Rows::default();
-        Box::pin(absent::add_unread(&info, source, &mut all)).await?;
-        let mut mirrors = Box::pin(Survey::read(&info, (source, target), &all)).await?;
-        mirrors.check_topics((source, target)).await?;
-        mirrors.claim(&mut all);
+        for owner in self.options.owners {
+            owner.report(&mut round, &stored, &mut rows).await?;
+        }
+
+        let Round { mover, info, dependents: mut all, .. } = round;
+        let Mover { source, target, .. } = &mover;
         let phase = all.status.phase;
         if phase < Phase::Closed {
             let seconds = (self.grace_left_ms(&all) + 999) / 1000;
@@ -179,21 +179,19 @@ impl RetirePlan {
         all.stored.retain(|it| !retained.contains_key(&it.topic));
         all.unconsumed.retain(|it| !retained.contains_key(&it.topic));
         spread.static_topics.retain(|it| !retained.contains_key(it));
-        let stored = Configuration::read(&self.cluster, &info).await?;
-        all.unread.retain(|it| mirrors.is_done() || !followers::is_following(&stored, &it.group));
         let left_behind = left_behind::list(&info, &stored, &all, self.options.skip_unconsumed)?;
         all.unconsumed.retain(|_| !self.options.skip_unconsumed);
         Box::pin(kafka::add_rows(source, &mut all, &mut rows)).await?;
         rows.add_messages(&all);
-        Box::pin(archives::add_rows(&mover, &stored, all.now_ms, &mut rows)).await?;
-        rows.add_configuration(&spread, &stored, &self.broker);
-        mirrors.add_rows(&mut rows);
+        rows.add_configuration(&spread, &stored);
         let settled_ms = all.status.retirement.as_ref().map_or(0, |it| it.settled_ms);
         Box::pin(mirror_readers::add_rows(&info, source, settled_ms, &mut rows)).await?;
         static_topics::add_rows(&self.admin, &mover, &mut rows).await?;
         if !self.options.skip_unconsumed {
             static_topics::add_unconsumed(source, &spread.static_topics, &mut rows).await?;
         }
+
+        rows.0.sort_by_key(|row| row.kind);
         Ok(RetireReport {
             broker: self.broker.clone(),
             target: self.target.clone(),
@@ -207,59 +205,60 @@ impl RetirePlan {
 
     /// Does everything that is possible now, and reports the rest. Call it again until the report is `ready`.
     pub async fn advance(&self, progress: Progress<'_>) -> Result<RetireReport, Error> {
-        let (info, mut mover, mut status) = self.connect().await?;
-        if status.retirement.is_none() {
-            mover.retirement = clock::now_ms();
-            let id = mover.retirement;
+        let mut round = self.round().await?;
+        let source = &round.mover.source.clone();
+        if round.status.retirement.is_none() {
+            let id = clock::now_ms();
             let target = self.target.clone();
-            status.retirement = Some(Retirement { id, target, ..Retirement::default() });
-            status = mover.source.set_status(status).await?;
+            round.mover.retirement = id;
+            round.status.retirement = Some(Retirement { id, target, ..Retirement::default() });
+            round.status = source.set_status(round.status).await?;
         }
-        Box::pin(self.move_topics(&mover, &info, &mut status, progress)).await?;
-        if status.phase == Phase::Open {
-            status =
-                mover.source.set_status(GroupStatus { phase: Phase::Drained, ..status }).await?;
+
+        Box::pin(self.move_topics(&mut round, progress)).await?;
+        if round.status.phase == Phase::Open {
+            set_phase(&mut round, Phase::Drained).await?;
         }
-        let mirrors = mirror_state::move_all(&mover, &info, &mut status, (false, progress));
-        let have_mirrors_moved = Box::pin(mirrors).await?;
-        if have_mirrors_moved {
-            Box::pin(followers::pass_copies(&mover.source, &info)).await?;
+        let are_queues_free = round.advance(Stage::Drained, progress).await?;
+
+        list_dependents(&mut round).await?;
+        let has_grace_ended = self.grace_left_ms(&round.dependents) == 0;
+        if round.status.phase >= Phase::Closed || has_grace_ended {
+            Box::pin(partitions::move_all(&round.mover, &mut round.status, &|_| true)).await?;
         }
-        let mut all = self.dependents(&mover.source).await?;
-        if status.phase >= Phase::Closed || self.grace_left_ms(&all) == 0 {
-            Box::pin(partitions::move_all(&mover, &mut status, &|_| true)).await?;
+        if round.status.phase == Phase::Drained && has_grace_ended {
+            set_phase(&mut round, Phase::Closed).await?;
+            list_dependents(&mut round).await?;
         }
-        if status.phase == Phase::Drained && self.grace_left_ms(&all) == 0 {
-            status =
-                mover.source.set_status(GroupStatus { phase: Phase::Closed, ..status }).await?;
-            all = self.dependents(&mover.source).await?;
-        }
-        let continued = partitions::topics(&mover.source).await?;
+
+        let continued = partitions::topics(source).await?;
+        let all = &mut round.dependents;
         all.unconsumed
             .retain(|it| !self.options.skip_unconsumed && !continued.contains_key(&it.topic));
-        Box::pin(archives::remove_unused(&mover, &info, false)).await?;
         if all.timers > 0 || all.released_timers.start < all.released_timers.end {
             progress("moving delayed messages");
-            mover.timers().await?;
+            round.mover.timers().await?;
         }
+
         // Until then, the messages may be copies, which must keep their order, and which a flow may need after a switch.
-        if have_mirrors_moved {
-            let ranges = Box::pin(move_work(&mover, &info, &all, progress)).await?;
+        if are_queues_free {
+            round.advance(Stage::Moving, progress).await?;
+
             progress("moving dead letters and unconsumed messages");
-            Box::pin(mover.ranges(&mut status, &ranges)).await?;
+            let all = &round.dependents;
+            let mut ranges = all.dead_letters.clone();
+            ranges.retain(|range| all.unread.iter().all(|unread| unread.topic != range.topic));
+            ranges.extend_from_slice(&all.unconsumed);
+            Box::pin(round.mover.ranges(&mut round.status, &ranges)).await?;
         }
+
         progress("checking the rest");
-        Box::pin(self.finish(&mover, &info, status)).await
+        Box::pin(self.finish(&mut round)).await
     }
 
     /// Gives every topic writable queues elsewhere, which it needs before the drain.
-    async fn move_topics(
-        &self,
-        mover: &Mover,
-        info: &ClusterInfo,
-        status: &mut GroupStatus,
-        progress: Progress<'_>,
-    ) -> Result<(), Error> {
+    async fn move_topics(&self, round: &mut Round, progress: Progress<'_>) -> Result<(), Error> {
+        let Round { mover, info, status, .. } = round;
         Box::pin(topic_records::copy_windows(mover)).await?;
         let from = std::slice::from_ref(&mover.source);
         let mut spread = Spread::plan(info, from, &mover.target).await?;
@@ -280,14 +279,10 @@ impl RetirePlan {
     }
 
     /// Retires the group if nothing depends on it.
-    async fn finish(
-        &self,
-        mover: &Mover,
-        info: &ClusterInfo,
-        mut status: GroupStatus,
-    ) -> Result<RetireReport, Error> {
+    async fn finish(&self, round: &mut Round) -> Result<RetireReport, Error> {
+        let source = &round.mover.source.clone();
         let mut report = self.obstacles().await?;
-        if settle(&mover.source, &mut status, &report).await? {
+        if settle(source, &mut round.status, &report).await? {
             report = self.obstacles().await?;
         }
         if report.dependents.is_empty() && !report.ready {
@@ -297,28 +292,30 @@ impl RetirePlan {
         let mut moved = Vec::new();
         if report.dependents.is_empty() {
             // An instance must open the new queues before they adopt the messages that it has had.
-            Box::pin(topic_records::copy_instances(mover)).await?;
-            moved = Box::pin(retained::move_all(mover, info, &status)).await?;
-            Box::pin(producers::move_all(mover)).await?;
+            Box::pin(topic_records::copy_instances(&round.mover)).await?;
+            moved = Box::pin(retained::move_all(&round.mover, &round.info, &round.status)).await?;
+            round.advance(Stage::Empty, SILENT).await?;
         }
-        if report.dependents.is_empty() && status.phase != Phase::Retired {
+        if report.dependents.is_empty() && round.status.phase != Phase::Retired {
             // A rule can store a retry until the group is retired.
-            status =
-                mover.source.set_status(GroupStatus { phase: Phase::Retired, ..status }).await?;
+            set_phase(round, Phase::Retired).await?;
             report = self.obstacles().await?;
         }
+
         report.ready = report.dependents.is_empty();
         if report.ready {
-            Box::pin(partitions::release(&mover.source)).await?;
-            mover.source.change(ScalingChange { moved, ..ScalingChange::default() }).await?;
+            Box::pin(partitions::release(source)).await?;
+            source.change(ScalingChange { moved, ..ScalingChange::default() }).await?;
             self.admin.forget_segments(&self.broker).await?;
-            Box::pin(archives::remove_unused(mover, info, false)).await?;
+            round.advance(Stage::Retired, SILENT).await?;
         }
-        report.phase = if report.ready { Phase::Retired } else { status.phase.min(Phase::Closed) };
-        if report.phase != status.phase {
-            mover.source.set_status(GroupStatus { phase: report.phase, ..status }).await?;
+
+        let phase = round.status.phase;
+        report.phase = if report.ready { Phase::Retired } else { phase.min(Phase::Closed) };
+        if report.phase != phase {
+            set_phase(round, report.phase).await?;
         }
-        if report.ready || status.phase == Phase::Retired {
+        if report.ready || phase == Phase::Retired {
             Box::pin(self.cluster.set_left(&self.broker, report.ready)).await?.into_result()?;
         }
         Ok(report)
@@ -331,7 +328,7 @@ impl RetirePlan {
         let Dependents { mut status, released_timers, .. } = source.dependents().await?;
         let moving = status.retirement.as_ref().map(|it| it.moving.clone()).unwrap_or_default();
         if !moving.is_empty() || released_timers.start < released_timers.end {
-            let (_, mover, _) = self.connect().await?;
+            let mover = self.round().await?.mover;
             let mut topics = source.topics().await?.topic_config_table;
             topics.retain(|topic, _| moving.contains_key(topic));
             mover.timers().await?;
@@ -346,51 +343,29 @@ impl RetirePlan {
         let mut begun = status.closed_topics.clone();
         begun.retain(|_, it| it.first.is_none());
         if !begun.is_empty() {
-            let (_, mover, _) = self.connect().await?;
+            let mover = self.round().await?.mover;
             Box::pin(partitions::move_all(&mover, &mut status, &|it| begun.contains_key(it)))
                 .await?;
         }
-        // A target that is lost must not prevent the cancellation of a retirement without mirrors.
-        let has_state = source.topics().await?.topic_config_table.keys().any(|it| has_state(it));
-        if has_state || !Configuration::read(&self.cluster, &info).await?.mirrors.is_empty() {
-            let (_, mover, _) = self.connect().await?;
-            Box::pin(mirror_state::move_all(&mover, &info, &mut status, (true, &|_: &str| ())))
-                .await?;
-            Box::pin(relocations::require_mapped(&mover)).await?;
+
+        // A retirement can be cancelled while its target is down, unless an owner needs the target.
+        let mut round = self.round().await;
+        for owner in self.options.owners {
+            owner.cancel(&source, &info, &mut round).await?;
+            owner.readmit(&source, &info).await?;
         }
-        mirror_state::reopen(&source).await?;
-        Configuration::read(&self.cluster, &info).await?.forget(&self.broker).await?;
-        let mover = self.connect().await;
-        if let Ok((_, mover, _)) = &mover {
-            let _unreachable = Box::pin(topic_records::close_windows(mover)).await;
+        if let Ok(round) = &round {
+            let _unreachable = Box::pin(topic_records::close_windows(&round.mover)).await;
         }
         source.set_status(GroupStatus::default()).await?;
-        // A retirement can be cancelled while its target is down. Readers ignore an unfinished copy, and it expires.
-        if let Ok((_, mover, _)) = mover {
-            let _ = Box::pin(archives::remove_unused(&mover, &info, true)).await;
+        if let Ok(round) = &mut round {
+            let _unreachable = round.advance(Stage::Cancelled, SILENT).await;
         }
         Box::pin(self.cluster.set_left(&self.broker, false)).await?.into_result()
     }
 
-    /// Finds the current masters.
-    async fn connect(&self) -> Result<(ClusterInfo, Mover, GroupStatus), Error> {
-        let info = self.cluster.known_info().await?;
-        let source = Group::of(&self.cluster, &info, &self.broker)?;
-        let target = Group::of(&self.cluster, &info, &self.target)?;
-        let status = source.status().await?.unwrap_or_default();
-        let retirement = status.retirement.as_ref().map_or(0, |it| it.id);
-        Ok((info, Mover { source, target, retirement }, status))
-    }
-
-    async fn dependents(&self, source: &Group) -> Result<Dependents, Error> {
-        let mut all = source.dependents().await?;
-        let info = self.cluster.info().await?;
-        let stored = Configuration::read(&self.cluster, &info).await?;
-        archives::exclude(&stored, &mut all)?;
-        Box::pin(followers::add_late_readers(&info, source, &stored, &mut all)).await?;
-        all.unread.retain(|it| it.active || !stored.is_abandoned(&it.group));
-        followers::add_unread(&stored, &source.name, &mut all);
-        Ok(all)
+    async fn round(&self) -> Result<Round, Error> {
+        read_round(&self.cluster, [&self.broker, &self.target], self.options.owners).await
     }
 
     fn grace_left_ms(&self, all: &Dependents) -> i64 {
@@ -401,6 +376,36 @@ impl RetirePlan {
             .saturating_sub(passed_ms)
             .max(0)
     }
+}
+
+/// Finds the current masters of the source and the target.
+async fn read_round(cluster: &Cluster, names: [&str; 2], owners: Owners) -> Result<Round, Error> {
+    let info = cluster.known_info().await?;
+    let [source, target] = names.map(|name| Group::of(cluster, &info, name));
+    let (source, target) = (source?, target?);
+
+    let status = source.status().await?.unwrap_or_default();
+    let retirement = status.retirement.as_ref().map_or(0, |it| it.id);
+    let mover = Mover { source, target, retirement, owners };
+    Ok(Round { mover, info, status, dependents: Dependents::default() })
+}
+
+/// Fills [`Round::dependents`]. Returns the definitions with which the owners have corrected the list.
+async fn list_dependents(round: &mut Round) -> Result<Definitions, Error> {
+    let source = &round.mover.source;
+    round.dependents = source.dependents().await?;
+
+    let stored = Definitions::read(&source.cluster, &source.cluster.info().await?).await?;
+    for owner in round.mover.owners {
+        owner.correct(round, &stored).await?;
+    }
+    Ok(stored)
+}
+
+async fn set_phase(round: &mut Round, phase: Phase) -> Result<(), Error> {
+    let status = GroupStatus { phase, ..round.status.clone() };
+    round.status = round.mover.source.set_status(status).await?;
+    Ok(())
 }
 
 /// Tells the mirrors that read the group whether only they still need it. Returns true if they have just given it up.
@@ -423,62 +428,4 @@ async fn settle(
         }
     }
     Ok(false)
-}
-
-/// Moves flows and archives. Returns the dead letters and the unconsumed messages that can move.
-async fn move_work(
-    mover: &Mover,
-    info: &ClusterInfo,
-    all: &Dependents,
-    progress: Progress<'_>,
-) -> Result<Vec<StoredRange>, Error> {
-    let source = &mover.source;
-    let mut ranges = Vec::new();
-    progress("moving flows");
-    let mut stored = Configuration::read(&source.cluster, info).await?;
-    let is_quiet = all.status.phase >= Phase::Closed
-        && all.unread.is_empty()
-        && all.transactions + all.timers == 0;
-    let topic = flows::checkpoint_topic(&source.name);
-    let mut checkpoints = Values::new();
-    if is_quiet && stored.flows.iter().any(|it| !it.has_left(&source.name)) {
-        for queue_id in 0..KEY_QUEUES.cast_signed() {
-            checkpoints.extend(source.values((&topic, queue_id)).await?);
-        }
-    }
-    let mapped = source.topics().await?.topic_queue_mapping_detail_map;
-    let static_topics = &std::collections::BTreeSet::from_iter(mapped.into_keys());
-    let flow_mover = FlowMover { mover, info, checkpoints, static_topics };
-    for flow in stored.flows.iter_mut().filter(|it| !it.has_left(&source.name)) {
-        if !flow.is_leaving(&source.name) {
-            // Proxies get until the next round to stop writing to the source's queues.
-            flow.identity.retiring.push(source.name.clone());
-            flow.save().await?;
-        } else if is_quiet {
-            Box::pin(flow_mover.run(flow)).await?;
-        }
-    }
-    if is_quiet && stored.flows.iter().all(|it| it.has_left(&source.name)) {
-        Box::pin(archives::move_all(mover, &stored, all.now_ms, progress)).await?;
-    }
-    let is_unread = |range: &&StoredRange| all.unread.iter().any(|it| it.topic == range.topic);
-    for range in all.dead_letters.iter().filter(|it| !is_unread(it)).chain(&all.unconsumed) {
-        let of_flow = |it: &&super::flows::Flow| flows::dead_letter_topic(&it.name) == range.topic;
-        let mut start = range.start;
-        if let Some(flow) = stored.flows.iter().find(of_flow) {
-            if !flow.has_left(&source.name) {
-                continue;
-            }
-            let key = format!("{}/redrive/{}", flow.identity.id, source.name);
-            let queue = format!("{}/{}/0", range.topic, source.name);
-            start = start.max(flow_tasks::position(source, &topic, &key, &queue).await?);
-            for settled in flow_tasks::settled(source, &topic, &key).await?.ranges() {
-                let end = settled.start.min(range.end);
-                ranges.extend((start < end).then(|| StoredRange { start, end, ..range.clone() }));
-                start = start.max(settled.end);
-            }
-        }
-        ranges.push(StoredRange { start, ..range.clone() });
-    }
-    Ok(ranges)
 }

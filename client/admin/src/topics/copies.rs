@@ -8,19 +8,20 @@ use protocol::wildcard;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
+use crate::error::Error;
 use crate::hazard::Hazard;
-use crate::scaling::flows::Configuration;
 use crate::scaling::group::Group;
+use crate::stored::{Definitions, Stored};
 
 /// The hazard for mirrors into this cluster of removing all messages of these topics.
 pub(super) async fn emptying(
     cluster: &Cluster,
     info: &ClusterInfo,
-    stored: &Configuration,
+    stored: &Definitions,
     topics: &[&str],
-) -> Option<Hazard> {
+) -> Result<Option<Hazard>, Error> {
     let mut places = Vec::new();
-    for (name, record) in &stored.mirrors {
+    for Stored::<Value> { name, record, .. } in &stored.of_kind("mirror")? {
         let to = &record["definition"]["to"];
         let has_ended = matches!(record["phase"].as_str(), Some("promoted" | "failedOver"));
         if has_ended || !to["nameserver"].is_null() || !to["proxy"].is_null() {
@@ -34,7 +35,7 @@ pub(super) async fn emptying(
             }
         }
     }
-    Hazard::if_any(places, |places| Hazard::RemovedCopies { places })
+    Ok(Hazard::if_any(places, |places| Hazard::RemovedCopies { places }))
 }
 
 /// Whether the mirror has a queue map for a name without a namespace. If that cannot be read, the patterns decide.

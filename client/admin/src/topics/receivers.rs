@@ -6,14 +6,11 @@ use protocol::naming::Name;
 use serde_json::Value;
 
 use super::waiting::Waiting;
-use crate::archives::{Archive, bus_topic};
+use crate::archives::{Archive, bus_topics};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::mirrors;
-use crate::scaling::flows::Configuration;
-
-/// The bus that exists without a record.
-const DEFAULT_BUS: &str = "default";
+use crate::stored::Definitions;
 
 /// The state of a topic's name, whose readers can outlast the topic.
 #[derive(Debug, Default)]
@@ -35,17 +32,18 @@ impl Admin {
             let reading = registered.iter().flatten().filter(|it| mirrors::needs(it, topic));
             readers.extend(reading.map(|it| format!("the {}", mirrors::title(it))));
         }
-        let stored = Configuration::read(cluster, &cluster.info().await?).await?;
-        let buses = stored.buses.keys().map(String::as_str).chain([DEFAULT_BUS]);
-        let buses: Vec<&str> = buses.filter(|it| bus_topic(&stored, it) == topic).collect();
-        readers.extend(buses.iter().map(|it| format!("the rules of the bus `{it}`")));
+        let stored = Definitions::read(cluster, &cluster.info().await?).await?;
+        let mut buses = bus_topics(&stored)?;
+        buses.retain(|_, of_bus| of_bus == topic);
+        readers.extend(buses.keys().map(|it| format!("the rules of the bus `{it}`")));
         let archives = Archive::all(&stored)?.into_iter().filter(|it| it.bus_topic == topic);
         readers.extend(archives.map(|it| format!("the archive `{}`", it.name)));
-        for flow in &stored.flows {
+        for flow in stored.of_kind::<Value>("flow")? {
             let text = flow.record["definition"].as_str().unwrap_or_default();
             let source = serde_json::from_str::<Value>(text).unwrap_or_default()["source"].take();
             let bus_topics = &flow.record["busTopics"];
-            let is_read = |name: &str| stands_for(name, bus_topics, topic) || buses.contains(&name);
+            let is_read =
+                |name: &str| stands_for(name, bus_topics, topic) || buses.contains_key(name);
             if mentions(&source["config"], &is_read) {
                 readers.insert(format!("the flow `{}`", flow.name));
             }

@@ -6,6 +6,7 @@ use protocol::attributes::MESSAGE_TYPE;
 use protocol::attributes::is_compacted;
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::{flows, internal, mirrors, perm};
+use serde::Deserialize;
 
 use super::copies;
 use crate::archives::losses::{self, Reduction};
@@ -18,7 +19,7 @@ use crate::kafka_transactions::Change;
 use crate::mirrors::describe_uncopied;
 use crate::order_keys::QueueChange;
 use crate::retention;
-use crate::scaling::flows::{Configuration, Flow};
+use crate::stored::{Definitions, Stored};
 
 /// The changes of the settings of existing topics.
 #[derive(Debug, Default)]
@@ -115,7 +116,7 @@ pub(crate) async fn emptying(
     }
     hazards.extend(Box::pin(crate::mirrors::emptying(cluster, topics)).await?);
     let may_be_state = |topic: &&str| flows::is_of_flows(topic) || mirrors::is_of_mirrors(topic);
-    let stored = match Box::pin(Configuration::read(cluster, info)).await {
+    let stored = match Box::pin(Definitions::read(cluster, info)).await {
         // A user who may delete a topic need not have the permission to read the definitions.
         Err(error) if !topics.iter().any(may_be_state) => {
             hazards.push(Hazard::of_unread_archives(&error));
@@ -123,21 +124,42 @@ pub(crate) async fn emptying(
         }
         stored => stored?,
     };
-    hazards.extend(topics.iter().filter_map(|topic| state_in_use(&stored, topic)));
-    hazards.extend(Box::pin(copies::emptying(cluster, info, &stored, topics)).await);
+    for topic in topics.iter().filter(|topic| may_be_state(topic)) {
+        hazards.extend(state_in_use(&stored, topic)?);
+    }
+    hazards.extend(Box::pin(copies::emptying(cluster, info, &stored, topics)).await?);
     hazards.extend(Box::pin(losses::emptying(cluster, info, &stored, topics)).await?);
     Ok(hazards)
 }
 
-fn state_in_use(stored: &Configuration, topic: &str) -> Option<Hazard> {
-    // The names of these topics end with that of a broker group.
-    let is_user = |Flow { identity: it, .. }: &&Flow| {
-        topic.starts_with(&flows::checkpoint_topic(""))
-            || topic.starts_with(&flows::state_topic(&it.id, it.state_resets, ""))
+/// The fields of a flow or a mirror from which the names of its topics are made.
+#[derive(Deserialize)]
+struct Identified {
+    identity: Identity,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Identity {
+    id: String,
+    state_resets: u32,
+}
+
+fn state_in_use(stored: &Definitions, topic: &str) -> Result<Option<Hazard>, Error> {
+    let mirror_id = mirrors::mirror_id(topic);
+    let is_user = |definition: &Stored<Identified>| {
+        let Identity { id, state_resets } = &definition.record.identity;
+        match mirror_id {
+            Some(wanted) => wanted == id,
+            // The names of these topics end with that of a broker group.
+            None => {
+                topic.starts_with(&flows::checkpoint_topic(""))
+                    || topic.starts_with(&flows::state_topic(id, *state_resets, ""))
+            }
+        }
     };
-    let (kind, name) = match mirrors::mirror_id(topic) {
-        Some(id) => ("mirror", stored.mirrors.iter().find(|it| it.1["identity"]["id"] == id)?.0),
-        None => ("flow", &stored.flows.iter().find(is_user)?.name),
-    };
-    Some(Hazard::StateInUse { topic: topic.to_owned(), kind, name: name.clone() })
+
+    let kind = if mirror_id.is_some() { "mirror" } else { "flow" };
+    let user = stored.of_kind(kind)?.into_iter().find(is_user);
+    Ok(user.map(|user| Hazard::StateInUse { topic: topic.to_owned(), kind, name: user.name }))
 }

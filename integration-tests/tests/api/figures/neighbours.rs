@@ -17,8 +17,12 @@ const ORDERS: &str = r#""orders""#;
 
 /// Starts the broker `0-other` of the cluster `Other`. Its name comes before that of any other broker.
 fn other_broker(folder: &Path, nameserver: SocketAddr) -> (Process, SocketAddr) {
+    named_broker("0-other", folder, nameserver)
+}
+
+fn named_broker(name: &str, folder: &Path, nameserver: SocketAddr) -> (Process, SocketAddr) {
     let settings = [
-        ("brokerName", "0-other"),
+        ("brokerName", name),
         ("brokerClusterName", "Other"),
         ("httpPort", "off"),
         ("mappedFileSizeCommitLog", "8388608"),
@@ -207,8 +211,23 @@ fn definitions_belong_to_the_cluster_that_created_them() {
     assert_eq!((disable(&ours), disable(&theirs)), (409, 200));
     theirs.send("DELETE", "/v1/buses/shop", &Value::Null).error(409, "otherCluster");
 
+    // A retirement rewrites the record of the flow.
+    let folder = tempfile::tempdir().unwrap();
+    let (mut heir, _) = named_broker("1-other", folder.path(), shop.nameserver);
+    wait_until("the new group", || {
+        !rows(&shop, "cluster broker list --cluster Other")[1].is_null()
+    });
+    theirs.send("POST", "/v1/flows/copy/resume", &Value::Null).ok();
+    theirs.send("DELETE", "/v1/buses/default/rules/paid", &Value::Null).ok();
+    rows(
+        &shop,
+        "cluster broker retire 0-other --cluster Other --grace 0s --wait --timeout 1m --yes",
+    );
+    ours.get("/v1/flows/copy").error(409, "otherCluster");
+
     // Only a proxy that has never seen the other cluster takes over its definitions.
     other.kill();
+    heir.kill();
     wait_until("the neighbour to leave", || rows(&shop, "cluster list")[1].is_null());
     ours.get("/v1/buses/mall").error(409, "otherCluster");
     let (_later, later) = proxy("DefaultCluster");

@@ -65,8 +65,8 @@ pub(crate) struct Record {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateLayout {
     /// One fingerprint for each stateful step.
-    fingerprints: Vec<u64>,
-    partitions: u32,
+    pub(crate) fingerprints: Vec<u64>,
+    pub(crate) partitions: u32,
 }
 
 impl StateLayout {

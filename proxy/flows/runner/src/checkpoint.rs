@@ -3,22 +3,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use flow::api::{Counts, FlowAlteration};
 use flow_state::Progress;
 use mirror::mark::{self, Mark};
 use protocol::offsets::Offsets;
 use protocol::record::Record;
 use serde::{Deserialize, Serialize};
+use worker::Queue;
 
 use crate::host::is_zero;
+use crate::names;
 use crate::tally::Tally;
 
 /// The offset of an input that begins at the oldest message of its queue.
 pub(crate) const OLDEST: i64 = -1;
+/// The owner that a retirement writes into the checkpoint of a task that it stops.
+pub(crate) const RETIREMENT: &str = "retirement@0";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Checkpoint {
+pub struct Checkpoint {
     /// The proxy's id, `@`, and a random number for each takeover.
     pub(crate) owner: String,
     /// The number of writes of this key. Together with the owner it identifies a commit.
@@ -300,8 +305,43 @@ impl Inherited {
 }
 
 impl Checkpoint {
+    pub fn decode(stored: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(stored)
+    }
+
+    pub fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).expect("a checkpoint has only text keys").into()
+    }
+
+    /// Whether no proxy runs the task for this revision of its flow any more.
+    pub fn is_after(&self, revision: i64) -> bool {
+        self.revision > revision
+    }
+
+    /// The checkpoint with which a retirement stops the task until the flow has a later revision.
+    pub fn stopped(self, revision: i64) -> Self {
+        Self { revision: revision + 1, owner: RETIREMENT.to_owned(), ..self }
+    }
+
+    /// Whether the task has written this checkpoint later than `other`, which it has left at an earlier home.
+    pub fn is_newer_than(&self, other: &Self) -> bool {
+        (self.work.position_resets, self.sequence) > (other.work.position_resets, other.sequence)
+    }
+
+    /// The next offset that the task reads in a queue.
+    pub fn offset(&self, queue: &Queue) -> i64 {
+        let name = names::queue_name(queue);
+        let position = self.work.positions.iter().find(|position| position.queue == name);
+        position.map_or(0, |position| position.offset.max(0))
+    }
+
+    /// The dead letters after the position of a redrive that a selection has redriven or purged.
+    pub fn settled(&self) -> &Offsets {
+        &self.work.settled
+    }
+
     /// Whether a commit has output that is not in its topics yet.
-    pub(crate) fn has_overflow(&self) -> bool {
+    pub fn has_overflow(&self) -> bool {
         self.areas[2].parts > 0
     }
 

@@ -5,13 +5,15 @@ use worker::Commit;
 
 use crate::host::Flow;
 use crate::log::BrokerLog;
+use crate::names;
 use crate::store::Task;
 use crate::topology::{self, LISTING_PERIOD, Spec};
 
 /// A task that never runs, but has a key in the table of checkpoints. Other types of sources have none.
 pub(crate) fn spec(flow: &Flow) -> Option<Spec> {
     let kind = &flow.plan.source().outside.as_ref().filter(|it| it.kind == "kafka")?.kind;
-    let queue = crate::names::partition_queue(kind, "first-partitions");
+    let partition = names::FIRST_PARTITIONS_TASK.rsplit('/').next()?;
+    let queue = names::partition_queue(kind, partition);
     Some(Spec::of_partition(flow, queue, String::new()))
 }
 

@@ -2,18 +2,15 @@
 //! the queue moves.
 //!
 //! The home is the queue's origin, as for any source queue. If the origin is retired, or was not
-//! among the flow's homes, a hash selects one of these homes. `admin::scaling` moves the checkpoint
+//! among the flow's homes, a hash selects one of these homes. A retirement moves the checkpoint
 //! there.
 
-use serde_json::Value;
 use worker::{CheckpointTable, Queue};
 
 use crate::brokers::Survey;
+use crate::checkpoint::{Checkpoint, RETIREMENT};
 use crate::names;
 use crate::shared::Instance;
-
-/// The owner that a retirement writes into the checkpoint of a task that it stops.
-const RETIREMENT: &str = "retirement@0";
 
 /// All proxies find the same home, or fail.
 pub(crate) async fn find(
@@ -23,15 +20,15 @@ pub(crate) async fn find(
 ) -> worker::Result<String> {
     let identity = &instance.flow.identity;
     let origin = &queue.broker;
-    let name = format!("source/{}", names::queue_name(queue));
-    let hashed = &identity.homes[names::hash(&[name.as_bytes()]) as usize % identity.homes.len()];
+    let name = names::source_task(queue);
+    let hashed = identity.home_of(&name);
 
     let is_listed = identity.homes.contains(origin);
     if hashed == origin || !is_listed && !survey.capable.contains(origin) {
         return Ok(hashed.clone());
     }
 
-    let key = format!("{}/{name}", identity.id);
+    let key = names::task_key(identity, &name);
     let at_origin = owner(instance, survey, origin, &key).await?;
     let is_at_origin = match at_origin.as_deref() {
         Some(owner) if owner != RETIREMENT => true,
@@ -59,6 +56,5 @@ async fn owner(
     let row = table.read(&instance.shared.brokers.backend, key).await;
     let row =
         row.map_err(|error| format!("cannot read a checkpoint on the broker `{broker}`: {error}"))?;
-    let stored = row.map(|row| serde_json::from_slice::<Value>(&row.value).unwrap_or_default());
-    Ok(stored.map(|checkpoint| checkpoint["owner"].as_str().unwrap_or_default().to_owned()))
+    Ok(row.map(|row| Checkpoint::decode(&row.value).unwrap_or_default().owner))
 }

@@ -51,7 +51,7 @@ impl Flow {
 }
 
 /// The part of a flow that says where its positions and its state are stored. It is saved with the definition, and only
-/// the methods of [`Runner`](crate::Runner) and the retirement of a broker group (`admin::scaling`) change it.
+/// the methods of [`Runner`](crate::Runner) and the retirement of a broker group change it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
@@ -94,6 +94,11 @@ pub struct Lineage {
 }
 
 impl Identity {
+    /// The home of a source task whose queue is not on a broker group of this cluster.
+    pub fn home_of(&self, task: &str) -> &String {
+        &self.homes[protocol::flows::hash(&[task.as_bytes()]) as usize % self.homes.len()]
+    }
+
     /// The id and the number of position resets by which other systems know the flow. A switch keeps them.
     pub fn lineage(&self) -> (&str, u32) {
         match &self.lineage {

@@ -405,7 +405,7 @@ impl<L: Log> Journal<L> {
         messages: &mut [Message],
     ) -> Result<(), Halt> {
         next.sequence = self.checkpoint.sequence + 1;
-        values.insert(0, (self.key.clone(), encode(&next)));
+        values.insert(0, (self.key.clone(), next.encode()));
 
         let mut is_in_doubt = false;
         let offset = loop {
@@ -429,7 +429,7 @@ impl<L: Log> Journal<L> {
                     };
                     *message = self.log.reject(message, &reason)?;
                     count_as_dead(&mut next.work);
-                    values[0].1 = encode(&next);
+                    values[0].1 = next.encode();
                 }
             }
         };
@@ -513,7 +513,7 @@ pub(crate) async fn read_checkpoint(
     key: &str,
 ) -> worker::Result<Option<(i64, Checkpoint)>> {
     let Some((offset, bytes)) = log.read(key).await? else { return Ok(None) };
-    let checkpoint = serde_json::from_slice(&bytes)
+    let checkpoint = Checkpoint::decode(&bytes)
         .map_err(|error| format!("the checkpoint `{key}` cannot be read: {error}"))?;
     Ok(Some((offset, checkpoint)))
 }
@@ -547,6 +547,13 @@ pub(crate) fn keys(key: &str, checkpoint: &Checkpoint) -> Vec<String> {
     parts.map(|(area, index)| part_key(key, area, index)).chain([key.to_owned()]).collect()
 }
 
+/// Returns the keys that have the state of a checkpoint.
+pub fn state_keys(key: &str, checkpoint: &Checkpoint) -> Vec<String> {
+    let areas = checkpoint.areas[..OVERFLOW].iter().enumerate();
+    let parts = areas.flat_map(|(number, area)| (0..area.parts).map(move |index| (number, index)));
+    parts.map(|(area, index)| part_key(key, area, index)).collect()
+}
+
 async fn read_area(
     log: &impl Log,
     key: &str,
@@ -576,10 +583,6 @@ fn state_area(snapshots: u64) -> usize {
 /// Keys are reused, so that their number in the broker's memory stays bounded.
 fn part_key(key: &str, area: usize, index: u32) -> String {
     format!("{key}#{area}.{index}")
-}
-
-pub(crate) fn encode(checkpoint: &Checkpoint) -> Bytes {
-    serde_json::to_vec(checkpoint).expect("a checkpoint has only text keys").into()
 }
 
 pub(crate) fn encode_messages(messages: &[Message]) -> Bytes {

@@ -38,7 +38,7 @@ mod lookup;
 mod lookup_keys;
 mod meter;
 mod migration;
-mod names;
+pub mod names;
 mod namesakes;
 mod outbox;
 mod outside;
@@ -77,7 +77,9 @@ mod verify;
 mod wire;
 mod writers;
 
+pub use checkpoint::Checkpoint;
 pub use host::{BusMessage, Flow, Host, Identity, Lineage, Settings, Skip, is_inside};
+pub use journal::state_keys;
 pub use names::{consumer_group, dead_letter_topic};
 pub use report::{Metrics, Status};
 pub use runner::Runner;

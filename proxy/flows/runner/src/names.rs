@@ -1,12 +1,10 @@
-//! The topics and consumer groups of flows. Clusters store these names, so they must not change.
+//! The topics, consumer groups and tasks of flows. Clusters store these names, so they must not change.
 
 use flow::Plan;
 pub use protocol::flows::dead_letter_topic;
 use protocol::flows::{self, fit};
-pub(crate) use protocol::flows::{
-    DEAD_PREFIX, KEY_QUEUES, OUTBOX_PREFIX, SHUFFLE_PREFIX, broker_tag, checkpoint_topic, hash,
-    target_tag,
-};
+pub(crate) use protocol::flows::{DEAD_PREFIX, OUTBOX_PREFIX, SHUFFLE_PREFIX, hash};
+pub use protocol::flows::{KEY_QUEUES, broker_tag, checkpoint_topic, target_tag};
 use protocol::name::GROUP_BYTES_MAX;
 use protocol::naming::Name;
 use worker::{Queue, WorkerGroup};
@@ -24,7 +22,7 @@ pub fn consumer_group(plan: &Plan) -> String {
     plan.source().group.clone().map_or_else(|| default_group(plan.name()), Name::into_stored)
 }
 
-pub(crate) fn default_group(flow: &str) -> String {
+pub fn default_group(flow: &str) -> String {
     fit(format!("FLOW_GROUP_{flow}"), GROUP_BYTES_MAX)
 }
 
@@ -38,16 +36,48 @@ pub(crate) fn redrive_group(identity: &Identity) -> String {
     format!("FLOW_REDRIVE_{}", identity.id)
 }
 
-pub(crate) fn state_topic(identity: &Identity, broker: &str) -> String {
+pub fn state_topic(identity: &Identity, broker: &str) -> String {
     flows::state_topic(&identity.id, identity.state_resets, broker)
 }
 
-pub(crate) fn shuffle_topic(identity: &Identity, stage: usize) -> String {
+pub fn shuffle_topic(identity: &Identity, stage: usize) -> String {
     flows::shuffle_topic(&identity.id, identity.state_resets, stage)
 }
 
-pub(crate) fn outbox_topic(identity: &Identity) -> String {
+pub fn outbox_topic(identity: &Identity) -> String {
     flows::outbox_topic(&identity.id)
+}
+
+/// Begins the names of the tasks that read a source. The name of a queue or a partition follows.
+pub const SOURCE_TASKS: &str = "source/";
+/// A task that never runs. Its state is the snapshot of another site's flow.
+pub const STANDBY_TASK: &str = "standby";
+/// A task that never runs. Its key has a list of partitions in the place of a checkpoint.
+pub const FIRST_PARTITIONS_TASK: &str = "source/kafka/first-partitions";
+
+pub(crate) fn source_task(queue: &Queue) -> String {
+    format!("{SOURCE_TASKS}{}", queue_name(queue))
+}
+
+pub fn state_task(stage: usize, partition: u32) -> String {
+    format!("state/{stage}/{partition}")
+}
+
+pub fn target_task(target: &str, home: &str) -> String {
+    format!("target/{target}/{home}")
+}
+
+pub fn forward_task(home: &str) -> String {
+    format!("forward/{home}")
+}
+
+pub fn redrive_task(home: &str) -> String {
+    format!("redrive/{home}")
+}
+
+/// The key of a task's checkpoint.
+pub fn task_key(identity: &Identity, task: &str) -> String {
+    format!("{}/{task}", identity.id)
 }
 
 pub(crate) fn new_id() -> String {
@@ -79,11 +109,11 @@ pub(crate) fn partition_queue(kind: &str, partition: &str) -> Queue {
 }
 
 /// Returns `TOPIC/BROKER/ID`.
-pub(crate) fn queue_name(queue: &Queue) -> String {
+pub fn queue_name(queue: &Queue) -> String {
     format!("{}/{}", queue.topic, queue.text())
 }
 
-pub(crate) fn parse_queue(name: &str) -> Option<Queue> {
+pub fn parse_queue(name: &str) -> Option<Queue> {
     let (topic, rest) = name.split_once('/')?;
     let (broker, id) = rest.rsplit_once('/')?;
     Some(Queue { topic: topic.to_owned(), broker: broker.to_owned(), id: id.parse().ok()? })

@@ -75,9 +75,9 @@ impl Spec {
         match (&self.kind, &flow.plan.source().nameserver) {
             (Kind::Source { .. }, Some(nameservers)) => {
                 let cluster = names::hash(&[nameservers.as_bytes()]);
-                format!("{}/{}/{cluster:016x}", flow.identity.id, self.name)
+                names::task_key(&flow.identity, &format!("{}/{cluster:016x}", self.name))
             }
-            _ => format!("{}/{}", flow.identity.id, self.name),
+            _ => names::task_key(&flow.identity, &self.name),
         }
     }
 
@@ -101,7 +101,7 @@ impl Spec {
     pub(crate) fn redrive(flow: &Flow, broker: &str, end: i64, has_checkpoint: bool) -> Self {
         let topic = names::dead_letter_topic(flow.plan.name());
         Self {
-            name: format!("redrive/{broker}"),
+            name: names::redrive_task(broker),
             home: broker.to_owned(),
             kind: Kind::Redrive { end },
             inputs: vec![Queue { topic, broker: broker.to_owned(), id: 0 }],
@@ -112,10 +112,9 @@ impl Spec {
 
     /// The task that reads the partition of an outside source for which `queue` stands.
     pub(crate) fn of_partition(flow: &Flow, queue: Queue, partition: String) -> Self {
-        let name = format!("source/{}/{}", queue.topic, queue.broker);
-        let homes = &flow.identity.homes;
+        let name = format!("{}{}/{}", names::SOURCE_TASKS, queue.topic, queue.broker);
         Self {
-            home: homes[names::hash(&[name.as_bytes()]) as usize % homes.len()].clone(),
+            home: flow.identity.home_of(&name).clone(),
             name,
             kind: Kind::Source { peers: Arc::default() },
             inputs: vec![queue],
@@ -303,7 +302,7 @@ impl Topology {
         for stage in 1..flow.plan.stages() {
             let topic = names::shuffle_topic(&flow.identity, stage);
             tasks.extend((0..partitions).zip(homes.iter().cycle()).map(|(partition, home)| Spec {
-                name: format!("state/{stage}/{partition}"),
+                name: names::state_task(stage, partition),
                 home: home.clone(),
                 kind: Kind::Keyed { stage, partition, senders: senders.clone() },
                 inputs: self.on_each_broker(&topic, partition.cast_signed()).collect(),
@@ -336,7 +335,7 @@ impl Topology {
             for (index, target) in
                 targets.clone().enumerate().filter(|(_, target)| !is_inside(target))
             {
-                let name = format!("target/{}/{home}", target.name);
+                let name = names::target_task(&target.name, home);
                 tasks.push(task(name, Kind::Deliver { target: index }, vec![queue.clone()]));
             }
 
@@ -344,7 +343,7 @@ impl Topology {
                 self.on_each_broker(&outbox, 0).filter(|other| other.broker != *home).collect();
             // The outboxes can still hold messages for a target that has been removed.
             if !others.is_empty() {
-                tasks.push(task(format!("forward/{home}"), Kind::Forward, others));
+                tasks.push(task(names::forward_task(home), Kind::Forward, others));
             }
         }
 
@@ -353,13 +352,12 @@ impl Topology {
 
     fn source_tasks(&self, flow: &Flow) -> Vec<Spec> {
         let is_stateful = flow.plan.stages() > 1;
-        let homes = &flow.identity.homes;
         let queues: BTreeSet<&Queue> = self.sources.values().flatten().collect();
 
         let task = |queue: &Queue| {
-            let name = format!("source/{}", names::queue_name(queue));
+            let name = names::source_task(queue);
             let home = match flow.plan.source().nameserver {
-                Some(_) => &homes[names::hash(&[name.as_bytes()]) as usize % homes.len()],
+                Some(_) => flow.identity.home_of(&name),
                 None => self.homes.get(queue).unwrap_or(&queue.broker),
             };
             Spec {

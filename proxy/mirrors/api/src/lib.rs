@@ -5,11 +5,13 @@ mod metrics;
 mod parse;
 mod record;
 mod resource;
+mod retirement;
 mod routes;
 mod save;
 mod service;
 
 pub use metrics::METRICS;
 pub use resource::{MIRRORS, resource};
+pub use retirement::Retirement;
 pub use routes::routes;
 pub use service::Mirrors;

@@ -6,7 +6,7 @@
 //! that pop from FerroMQ (`pop_state`) pass the same barrier. The task keeps no position: another
 //! proxy continues from the target's offsets.
 
-mod backfill;
+pub(crate) mod backfill;
 mod barrier;
 mod catalog;
 mod caveats;

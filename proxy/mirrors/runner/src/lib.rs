@@ -43,6 +43,8 @@ mod users;
 mod wording;
 
 pub use flows::{Flows, Goal, Standby};
+pub use groups::backfill::without_target_offset;
 pub use record::{HomeCluster, Host, Identity, Mirror, Settings, Switch};
 pub use runner::Runner;
+pub use table::INDEX_KEY;
 pub use worker::Error;

@@ -26,7 +26,7 @@ use crate::site::Site;
 
 const QUEUES: usize = protocol::mirrors::STATE_QUEUES;
 const PULL_MESSAGES: i32 = 1024;
-const INDEX_KEY: &str = "index";
+pub const INDEX_KEY: &str = "index";
 /// An index is stored after this many messages, plus [`INDEX_MESSAGES_PER_KEY`] for each key.
 const INDEX_MESSAGES: i64 = 4096;
 const INDEX_MESSAGES_PER_KEY: i64 = 8;

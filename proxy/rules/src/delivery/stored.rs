@@ -57,6 +57,12 @@ const ERROR_BYTES_MAX: usize = 1024;
 const PROPERTIES_BYTES_MAX: usize = protocol::record::PROPERTIES_BYTES_MAX - 4096;
 const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The consumer group whose offset shows that a dead letter with these properties was redriven.
+pub(crate) fn redriven_group(stored: &[u8]) -> String {
+    let text = |name| protocol::properties::get_str(stored, name).unwrap_or_default();
+    protocol::deliveries::redriven_group(text(BUS), text(RULE), text(TARGET))
+}
+
 impl StoredDelivery {
     pub(crate) fn new(target: &CompiledTarget, job: &Job, error: &str) -> Self {
         Self {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use admin::Admin;
+use admin::scaling::owner::Owners;
 use admin::settings::{Key, SettingEffect};
 use admin::text::counted;
 use clap_complete::engine::ArgValueCompleter;
@@ -76,11 +77,16 @@ pub struct BrokerArgs {
     broker: String,
 }
 
-pub async fn run(common: &Common, command: Command, out: &mut dyn Write) -> Result<(), Failure> {
+pub async fn run(
+    common: &Common,
+    command: Command,
+    owners: Owners,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     match &command {
-        Command::Add(args) => return scaling::add(common, args, out).await,
-        Command::Retire(args) => return scaling::retire(common, args, out).await,
-        Command::Remove(args) => return removal::run(common, args, out).await,
+        Command::Add(args) => return scaling::add(common, args, owners, out).await,
+        Command::Retire(args) => return scaling::retire(common, args, owners, out).await,
+        Command::Remove(args) => return removal::run(common, args, owners, out).await,
         _ => {}
     }
 

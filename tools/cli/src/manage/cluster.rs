@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::io::Write;
 
 use admin::Admin;
+use admin::scaling::owner::Owners;
 use serde_json::json;
 
 use super::common::{Args, Common, Output};
@@ -49,11 +50,12 @@ pub enum Command {
 
 pub async fn run(
     Args { common, command }: Args<Command>,
+    owners: Owners,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     match command {
         Command::Listing(listing) => list(&common, listing, out).await,
-        Command::Broker(command) => broker::run(&common, command, out).await,
+        Command::Broker(command) => broker::run(&common, command, owners, out).await,
         Command::Level(command) => level::run(&common, command, out).await,
         Command::Quota(command) => quota::run(&common, command, out).await,
         Command::Bundle { file } => {

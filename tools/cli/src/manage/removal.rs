@@ -5,6 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use admin::hazard::{Hazard, listed};
+use admin::scaling::owner::Owners;
 use admin::scaling::{Removal, RemoveOptions, RemovePlan};
 use admin::{Admin, Error, ErrorKind};
 use remoting::clock;
@@ -45,6 +46,7 @@ pub struct RemoveArgs {
 pub(super) async fn run(
     common: &Common,
     args: &RemoveArgs,
+    owners: Owners,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let admin = Admin::from(common.target.cluster()?);
@@ -60,17 +62,22 @@ pub(super) async fn run(
         Some(addresses) => {
             let args = &RemoveArgs { addresses, ..*args };
             if args.wait && !common.dry_run {
-                Box::pin(remove_when_stopped(&admin, common, args)).await?
+                Box::pin(remove_when_stopped(&admin, common, args, owners)).await?
             } else {
-                Box::pin(remove_once(&admin, common, args)).await?
+                Box::pin(remove_once(&admin, common, args, owners)).await?
             }
         }
     };
     Ok(common.print(&output, out)?)
 }
 
-async fn remove_once(admin: &Admin, common: &Common, args: &RemoveArgs) -> Result<Output, Failure> {
-    let options = RemoveOptions { prepare: args.prepare };
+async fn remove_once(
+    admin: &Admin,
+    common: &Common,
+    args: &RemoveArgs,
+    owners: Owners,
+) -> Result<Output, Failure> {
+    let options = RemoveOptions { prepare: args.prepare, owners };
     let plan = Box::pin(admin.plan_remove_brokers(&args.addresses, options)).await?;
     note_unknown(&plan);
     let is_applied = common.guard(None, &plan.hazards)?;
@@ -124,6 +131,7 @@ async fn remove_when_stopped(
     admin: &Admin,
     common: &Common,
     args: &RemoveArgs,
+    owners: Owners,
 ) -> Result<Output, Failure> {
     let started = clock::instant();
     let timeout = args.timeout.unwrap_or(WAIT_TIMEOUT);
@@ -131,7 +139,8 @@ async fn remove_when_stopped(
     let mut shown = String::new();
 
     loop {
-        let planned = admin.plan_remove_brokers(&args.addresses, RemoveOptions::default());
+        let planned =
+            admin.plan_remove_brokers(&args.addresses, RemoveOptions { prepare: false, owners });
         let reason = match Box::pin(planned).await {
             Ok(plan) => {
                 if shown.is_empty() {

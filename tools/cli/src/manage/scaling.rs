@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use admin::hazard::listed;
+use admin::scaling::owner::Owners;
 use admin::scaling::{
     AddOptions, AddPlan, DEFAULT_GRACE, Dependent, RetireOptions, RetirePlan, RetireReport,
 };
@@ -63,10 +64,11 @@ pub struct RetireArgs {
 pub(super) async fn add(
     common: &Common,
     args: &AddArgs,
+    owners: Owners,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let admin = Admin::from(common.target.cluster()?);
-    let options = AddOptions { skip_ordered: args.skip_ordered };
+    let options = AddOptions { skip_ordered: args.skip_ordered, owners };
     let plan = Box::pin(admin.plan_add_broker(&args.broker, options)).await?;
     common.look_up_names(&admin).await;
     let AddPlan { broker, topics, groups, users, ordered_topics: ordered, .. } = &plan;
@@ -109,13 +111,19 @@ pub(super) async fn add(
 pub(super) async fn retire(
     common: &Common,
     args: &RetireArgs,
+    owners: Owners,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let admin = Admin::from(common.target.cluster()?);
     let target = args.target.clone();
     let grace = args.grace.unwrap_or(DEFAULT_GRACE);
-    let options =
-        RetireOptions { target, grace, skip_unconsumed: args.skip_unconsumed, cancel: args.cancel };
+    let options = RetireOptions {
+        target,
+        grace,
+        skip_unconsumed: args.skip_unconsumed,
+        cancel: args.cancel,
+        owners,
+    };
     let plan = Box::pin(admin.plan_retire_broker(&args.broker, options)).await?;
     common.look_up_names(&admin).await;
     let RetirePlan { broker, target, has_begun, .. } = &plan;

@@ -87,7 +87,7 @@ pub(crate) async fn install(instance: &Arc<Instance>, snapshot: &Snapshot) -> wo
         false => saved.position().map(|(queue, _)| queue),
     };
     let name = |saved: &Saved| match saved.stage == 0 && flow.reads_own_cluster() {
-        true => input(saved).map(|queue| format!("source/{}", names::queue_name(&queue))),
+        true => input(saved).as_ref().map(names::source_task),
         false => Some(saved.name.clone()),
     };
     for saved in &snapshot.tasks {

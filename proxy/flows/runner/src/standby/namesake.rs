@@ -131,7 +131,7 @@ impl Namesake {
     /// The offset of the last message that the flow had read in a source queue at the last [`Self::read`], and the latest
     /// store time up to it.
     pub fn last_read(&self, queue: &Queue) -> Option<(i64, i64)> {
-        let task = self.known.get(&format!("source/{}", names::queue_name(queue)))?;
+        let task = self.known.get(&names::source_task(queue))?;
         task.work.positions.first()?.last
     }
 
@@ -291,7 +291,7 @@ async fn write(task: &Task, offset: Option<i64>, checkpoint: &Checkpoint) -> wor
     let spec = &task.spec;
     let log = BrokerLog::new(instance, spec, None);
     let key = spec.key(&instance.flow);
-    let value = journal::encode(checkpoint);
+    let value = checkpoint.encode();
     let commit = Commit::new(&key, offset, &value);
     match Box::pin(log.table.commit(&instance.shared.brokers.backend, commit)).await {
         Err(error) if error.outcome == Outcome::Conflict => Ok(false),

@@ -220,7 +220,7 @@ pub(super) fn shape(plan: &Plan) -> u64 {
 /// A snapshot is stored as the state of this task, which never runs.
 pub(crate) fn spec(flow: &Flow) -> Spec {
     Spec {
-        name: "standby".to_owned(),
+        name: names::STANDBY_TASK.to_owned(),
         home: flow.identity.homes[0].clone(),
         kind: Kind::Forward,
         inputs: Vec::new(),

@@ -54,6 +54,13 @@ struct Cursor {
     patterns: [Vec<String>; 2],
 }
 
+/// The value of a key for a new target queue, if the key has a cursor. That cursor searches for copies from the start.
+pub fn without_target_offset(key: &str, value: &[u8]) -> Option<Vec<u8>> {
+    key.strip_prefix(KEY_PREFIX)?;
+    let cursor: Cursor = serde_json::from_slice(value).ok()?;
+    serde_json::to_vec(&Cursor { target: 0, ..cursor }).ok()
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Backfill {
     /// The position up to which each queue is complete, and its refused messages.

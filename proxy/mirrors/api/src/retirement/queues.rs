@@ -5,6 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin::Error;
+use admin::scaling::copy::Mover;
+use admin::scaling::group::{Group, records};
+use admin::scaling::mirror_readers::Readers;
+use admin::scaling::partitions;
+use admin::update::header_of;
 use protocol::attributes::is_compacted;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{
@@ -14,13 +20,7 @@ use protocol::header::offset::UpdateConsumerOffset;
 use protocol::internal::is_of_proxies;
 use protocol::reply::ReplyCode;
 
-use super::copy::Mover;
-use super::group::{Group, records};
-use super::mirror_readers::Readers;
-use super::mirrors::{self, Mirrored};
-use super::partitions;
-use crate::error::Error;
-use crate::update::header_of;
+use super::survey::{self, Mirrored};
 
 pub(super) type Moves = BTreeMap<String, QueueMove>;
 /// The offsets in one topic, by group and queue.
@@ -64,7 +64,7 @@ pub(super) async fn move_all(
         grow(target, config, plan.first + plan.count, &offsets).await?;
         let mut ends = vec![0; plan.count.unsigned_abs() as usize];
         if plan.with_messages {
-            for range in mirrors::ranges(source, topic, plan.count, all).await? {
+            for range in survey::ranges(source, topic, plan.count, all).await? {
                 if let Some(end) = ends.get_mut(range.queue_id.unsigned_abs() as usize) {
                     *end = range.end;
                     Box::pin(copy(mover, &range, plan.first + range.queue_id, &offsets)).await?;
@@ -132,15 +132,11 @@ async fn copy(
     queue_id: i32,
     offsets: &Offsets,
 ) -> Result<(), Error> {
-    let Mover { source, target, retirement } = mover;
+    let Mover { source, target, retirement, .. } = mover;
     let topic = range.topic.as_str();
     // The cursor of an import belongs to a name and a queue id, and the other imports use the ids of the old queues.
-    let name = format!("{}/mirrored", source.name);
-    let importer = Mover {
-        source: Group { name, ..source.clone() },
-        target: target.clone(),
-        retirement: *retirement,
-    };
+    let mut importer = mover.clone();
+    importer.source.name.push_str("/mirrored");
     let readers = Readers::of(source, Some(topic)).await?;
     let mut offset = range.start;
     while offset < range.end

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use admin::Error;
+use admin::scaling::copy::Mover;
+use admin::scaling::group::Group;
 use protocol::body::mirrors::{RELOCATION_KEY, Relocation, USAGE_KEY, Usage};
 use protocol::mirrors::{mirror_id, state_topic};
 use serde::de::DeserializeOwned;
-
-use super::copy::Mover;
-use super::group::Group;
-use crate::error::Error;
 
 /// A step looks this often, at this interval, whether the mirrors have answered.
 const LOOKS: (usize, Duration) = (30, Duration::from_millis(200));

@@ -4,26 +4,29 @@
 //! has not read that record. The state then no longer changes, so each step can be repeated. The record is saved last.
 //! A mirror of another cluster has no record here. It changes its queue maps itself when it finds a [`Relocation`].
 
+use admin::Error;
+use admin::mirrors::has_state;
+use admin::scaling::Progress;
+use admin::scaling::copy::Mover;
+use admin::scaling::group::Group;
+use mirror::checkpoint::{self, Checkpoint, Former};
+use mirror::held::{STATE_KEY, State};
+use mirror_runner::{INDEX_KEY, without_target_offset};
 use protocol::body::mirrors::{RELOCATION_KEY, Relocation, USAGE_KEY};
 use protocol::body::scaling::{GroupStatus, ScalingChange};
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::mirrors::{STATE_QUEUES, arrivals_topic, held_topic, state_topic};
 use protocol::perm;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::copy::Mover;
-use super::group::Group;
-use super::mirror_queues::{self, Moves};
-use super::mirrors::{self, Mirror, Survey};
-use super::{Progress, relocations};
-use crate::error::Error;
+use super::queues::{self, Moves};
+use super::relocations;
+use super::survey::{self, Mirror, StoredMap, Survey};
 
 /// One append has at most this many keys, and this many bytes unless a single value is larger.
 const APPEND_KEYS_MAX: usize = 256;
 const APPEND_BYTES: usize = 1 << 20;
-/// The key in the topic of held messages that describes the others.
-const HELD_STATE: &str = "state";
 
 /// Returns false while a mirror needs the queues of the group. With `only_begun`, it ends a move that has begun, and begins none.
 pub(super) async fn move_all(
@@ -60,7 +63,7 @@ pub(super) async fn move_all(
     }
     let all = source.dependents().await?;
     let Survey { mirrors, topics, taken, .. } = Box::pin(Survey::read(info, groups, &all)).await?;
-    let moves = Box::pin(mirror_queues::move_all(mover, status, (&topics, &taken), &all)).await?;
+    let moves = Box::pin(queues::move_all(mover, status, (&topics, &taken), &all)).await?;
     // A mirror that was not stopped has just begun to use the group, and moves in the next round.
     let mut mirrors: Vec<Mirror> = mirrors.into_iter().filter(|it| it.is_stopped).collect();
     for mirror in &mut mirrors {
@@ -70,24 +73,22 @@ pub(super) async fn move_all(
             home.clone_from(&target.name);
         }
         let home = Group::of(&source.cluster, info, home)?;
-        for (key, (offset, mut value), map) in mirrors::maps(mirror.keys(source, info).await?)? {
-            let old = map.pairs.iter().enumerate().filter(|it| it.1.1.0 == source.name);
-            let (Some(plan), true) = (moves.get(&map.target), old.clone().count() > 0) else {
-                continue;
-            };
-            for (at, (_, (_, id))) in old {
-                value["pairs"][at][1] = json!([target.name, plan.first + id]);
+        for StoredMap { key, offset, mut map } in survey::maps(mirror.keys(source, info).await?)? {
+            let is_affected = map.pairs.iter().any(|(_, (broker, _))| *broker == source.name);
+            let Some(plan) = moves.get(&map.target).filter(|_| is_affected) else { continue };
+            for (_, place) in map.pairs.iter_mut().filter(|(_, place)| place.0 == source.name) {
+                *place = (target.name.clone(), plan.first + place.1);
             }
             let topic = state_topic(&mirror.id, &home.name);
-            let text = value.to_string();
+            let text = json!(map).to_string();
             home.put(&topic, Some(offset), &[(&key, text.as_bytes())]).await?;
         }
     }
-    mirror_queues::open(target, &moves).await?;
+    queues::open(target, &moves).await?;
     for mirror in &mirrors {
         Box::pin(resume(mover, info, mirror, &moves)).await?;
     }
-    mirror_queues::forget(source, status).await?;
+    queues::forget(source, status).await?;
     Ok(relocations::wait(mover).await?.is_empty())
 }
 
@@ -116,7 +117,7 @@ async fn resume(
 /// Deletes the state topics that have moved, so that mirrors can use the group again.
 pub(super) async fn reopen(source: &Group) -> Result<(), Error> {
     for (topic, config) in source.topics().await?.topic_config_table {
-        if crate::mirrors::has_state(&topic) && !perm::may_write(config.perm) {
+        if has_state(&topic) && !perm::may_write(config.perm) {
             source.cluster.ask(&source.address, &DeleteTopic { topic }).await?;
         }
     }
@@ -152,13 +153,13 @@ async fn copy_state(
     copy_keys(mover, mirror, moves).await?;
     // Without the home, all notes are copied. A note that is applied again changes nothing.
     let home = Group::of(&source.cluster, info, mirror.home.as_ref().unwrap_or(&source.name))?;
-    let stored = home.get(&held_topic(id, &home.name), HELD_STATE).await?;
+    let stored = home.get(&held_topic(id, &home.name), STATE_KEY).await?;
     let state = stored.filter(|it| !it.1.is_empty()).map(|it| serde_json::from_slice(&it.1));
-    let state: Option<Value> =
+    let state: Option<State> =
         state.transpose().map_err(|it| Error::unreadable(&home.address, it))?;
     let notes = arrivals_topic(id);
     let position = format!("{notes}/{}/0", source.name);
-    let applied = state.as_ref().and_then(|it| it["positions"][&position]["next"].as_i64());
+    let applied = state.as_ref().and_then(|it| Some(it.positions.get(&position)?.next));
     if source.cluster.topic_config(&source.address, &notes).await?.is_some() {
         target.cluster.ask(&target.address, &CreateTopic::plain(&notes, 1)).await?;
         copy_queue(mover, (&notes, applied.unwrap_or(0)), &notes).await?;
@@ -167,9 +168,9 @@ async fn copy_state(
         let from = held_topic(id, &source.name);
         let to = held_topic(id, &target.name);
         copy_queue(mover, (&from, 0), &to).await?;
-        state["floor"] = json!(0);
-        let offset = target.get(&to, HELD_STATE).await?.map(|it| it.0);
-        target.put(&to, offset, &[(HELD_STATE, state.to_string().as_bytes())]).await?;
+        state.floor = 0;
+        let offset = target.get(&to, STATE_KEY).await?.map(|it| it.0);
+        target.put(&to, offset, &[(STATE_KEY, json!(state).to_string().as_bytes())]).await?;
     }
     Ok(())
 }
@@ -178,43 +179,35 @@ async fn copy_state(
 async fn copy_keys(mover: &Mover, mirror: &Mirror, moves: &Moves) -> Result<(), Error> {
     let Mover { source, target, .. } = mover;
     let id = mirror.id.as_str();
-    let mut all = mirrors::table(source, id).await?;
-    let known = mirrors::table(target, id).await?;
-    // These cursors have an offset in the old queue, from which they search for copies.
-    for (_, (_, value)) in all.iter_mut().filter(|it| it.0.starts_with("backfill/")) {
-        if let Ok(Value::Object(mut cursor)) = serde_json::from_slice(value) {
-            cursor.remove("target");
-            *value = Value::Object(cursor).to_string().into_bytes();
-        }
-    }
-    // The new queues need not have the copies that these checkpoints count.
+    let mut all = survey::table(source, id).await?;
+    let known = survey::table(target, id).await?;
     for (key, (_, value)) in &mut all {
-        if let Some(topic) = mirrors::checkpoint_topic(key)
-            && let Ok(Value::Object(mut checkpoint)) = serde_json::from_slice(value)
-            && let Some(sequence) = checkpoint.get("sequence").cloned()
+        if let Some(cursor) = without_target_offset(key, value) {
+            *value = cursor;
+        } else if let Some((topic, ..)) = checkpoint::parse_key(key)
+            && let Ok(mut checkpoint) = Checkpoint::decode(value)
         {
-            checkpoint.insert("earlierCopies".to_owned(), sequence);
+            // The new queues need not have the copies that the checkpoint counts.
+            checkpoint.earlier_copies = Some(checkpoint.sequence);
             let plan = mirror.topics.get(topic).and_then(|it| moves.get(it));
-            let former = plan.filter(|it| it.count > 0 && !it.with_messages).map(|it| {
-                json!({"broker": source.name, "shift": it.first, "until": checkpoint.get("next")})
+            checkpoint.former = plan.filter(|it| it.count > 0 && !it.with_messages).map(|it| {
+                Former { broker: source.name.clone(), shift: it.first, until: checkpoint.next }
             });
-            checkpoint.insert("former".to_owned(), json!(former));
-            *value = Value::Object(checkpoint).to_string().into_bytes();
+            *value = checkpoint.encode();
         }
     }
     // A checkpoint can return to a group from which it has followed a queue of a static topic.
-    for (key, (offset, old)) in known.iter().filter(|it| mirrors::checkpoint_topic(it.0).is_some())
-    {
+    for (key, (offset, old)) in known.iter().filter(|it| checkpoint::parse_key(it.0).is_some()) {
         let rank = |value: &[u8]| {
-            let checkpoint: Value = serde_json::from_slice(value).unwrap_or_default();
-            (checkpoint["handovers"].as_u64(), checkpoint["handedTo"].is_null())
+            let checkpoint = Checkpoint::decode(value).unwrap_or_default();
+            (checkpoint.handovers, checkpoint.handed_to.is_none())
         };
         if let Some((_, value)) = all.get(key).filter(|it| rank(&it.1) > rank(old)) {
             target.put(&state_topic(id, &target.name), Some(*offset), &[(key, value)]).await?;
         }
     }
     // These keys describe their own topic and group.
-    let own = ["index", USAGE_KEY, RELOCATION_KEY];
+    let own = [INDEX_KEY, USAGE_KEY, RELOCATION_KEY];
     let new =
         all.iter().filter(|(key, _)| !own.contains(&key.as_str()) && !known.contains_key(*key));
     let mut rest = Vec::from_iter(new.map(|(key, (_, value))| (key.as_str(), value.as_slice())))

@@ -2,6 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin::Error;
+use admin::mirrors::has_state;
+use admin::query::message_count;
+use admin::scaling::group::{Group, Values};
+use admin::scaling::mirror_readers::Readers;
+use admin::scaling::{DependentKind, Handling, Rows, partitions};
+use admin::stored::{Definitions, Stored};
+use admin::topics::QUEUES;
+use mirror::checkpoint;
+use mirror::map::{self, QueueMap};
+use mirror_runner::{HomeCluster, Identity};
 use protocol::body::mirrors::{Relocation, Usage};
 use protocol::body::scaling::{Dependents, StoredRange};
 use protocol::body::{ClusterInfo, TopicConfig};
@@ -9,18 +20,9 @@ use protocol::internal::is_of_proxies;
 use protocol::mirrors::{STATE_QUEUES, mirror_id, state_topic};
 use protocol::name::EVENT_RULES_TOPIC;
 use protocol::perm;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::flows::Configuration;
-use super::group::{Group, Values};
-use super::mirror_readers::Readers;
-use super::report::{DependentKind, Handling, Rows};
-use super::{partitions, relocations};
-use crate::error::Error;
-use crate::mirrors::has_state;
-use crate::query::message_count;
-use crate::topics::QUEUES;
+use super::relocations;
+use crate::record::{KIND, Record};
 
 /// The mirrors of this cluster, as far as the retirement of one group concerns them.
 #[derive(Debug, Default)]
@@ -61,14 +63,6 @@ pub(super) struct Mirror {
     pub(super) writes_here: bool,
 }
 
-/// The fields of a queue map that name queues of the target.
-#[derive(Debug, Deserialize)]
-pub(super) struct Map {
-    source: String,
-    pub(super) target: String,
-    pub(super) pairs: Vec<(Value, (String, i32))>,
-}
-
 const FOREIGN: &str = "a mirror of another cluster keeps its state in this topic, and no proxy runs it; \
                        start one there, or delete the topic if the mirror no longer exists";
 const HOMELESS: &str = "its own cluster has no FerroMQ broker, so it keeps its queue maps in this group, and they cannot \
@@ -81,11 +75,11 @@ impl Survey {
         (source, target): (&Group, &Group),
         all: &Dependents,
     ) -> Result<Self, Error> {
-        let stored = Configuration::read(&source.cluster, info).await?;
+        let stored = Definitions::read(&source.cluster, info).await?;
         let mut survey = Self::default();
         let here = source.topics().await?;
         let mut ids = BTreeSet::<String>::new();
-        for (name, record) in &stored.mirrors {
+        for Stored { name, record, .. } in &stored.of_kind(KIND)? {
             ids.extend(Box::pin(survey.add_mirror(info, (source, target), name, record)).await?);
         }
         let tables = Vec::from_iter(here.topic_config_table.iter().filter(|it| has_state(it.0)));
@@ -150,7 +144,7 @@ impl Survey {
         if is_stopped {
             // The mirror may have begun a topic since it wrote the list.
             for key in table(source, id).await?.keys() {
-                if let Some(topic) = checkpoint_topic(key) {
+                if let Some((topic, ..)) = checkpoint::parse_key(key) {
                     topics.entry(topic.to_owned()).or_insert_with(|| topic.to_owned());
                 }
             }
@@ -189,26 +183,25 @@ impl Survey {
         info: &ClusterInfo,
         (source, target): (&Group, &Group),
         name: &str,
-        record: &Value,
+        record: &Record,
     ) -> Result<Option<String>, Error> {
-        let identity = &record["identity"];
-        let text = |field: &str| identity[field].as_str().unwrap_or_default().to_owned();
-        if identity["homeCluster"] != "local" {
+        let Identity { id, home, home_cluster, moving, .. } = record.identity.clone();
+        if home_cluster != HomeCluster::Local {
             return Ok(None);
         }
-        let is_stopped = text("moving") == source.name;
-        let writes_here = is_local(record, "to");
+        let unreadable = |error: api::Error| Error::unreadable(&source.address, error.message);
+        let definition = record.mirror().map_err(unreadable)?.definition;
+
+        let is_stopped = moving.as_ref() == Some(&source.name);
+        let writes_here = definition.to.is_local();
         let name = name.to_owned();
-        let id = text("id");
-        let home = text("home");
         let mut must_move = is_stopped || home == source.name;
         let home = Some(home);
         let topics = BTreeMap::new();
         let mut mirror =
             Mirror { name: name.clone(), id: id.clone(), home, topics, is_stopped, writes_here };
-        let phase = record["phase"].as_str().unwrap_or_default();
-        let has_ended = matches!(phase, "promoted" | "failedOver");
-        for (_, _, map) in maps(mirror.keys(source, info).await?)? {
+        let has_ended = record.phase.has_ended();
+        for StoredMap { map, .. } in maps(mirror.keys(source, info).await?)? {
             let uses = |group: &Group| map.pairs.iter().any(|it| it.1.0 == group.name);
             self.taken.extend(uses(target).then(|| map.target.clone()));
             if uses(source) {
@@ -219,12 +212,12 @@ impl Survey {
         let mut wait = |reason: &str| {
             self.obstacles.push((name.clone(), Handling::Wait, reason.to_owned()));
         };
-        if must_move && !is_stopped && matches!(phase, "promoting" | "failingOver") {
+        if must_move && !is_stopped && record.phase.is_switching() {
             wait(SWITCHING);
-        } else if must_move && !is_stopped && !identity["moving"].is_null() {
+        } else if must_move && !is_stopped && moving.is_some() {
             wait("the retirement of another group is moving its state; finish that first");
         }
-        if is_local(record, "from") && !has_ended && !is_stopped {
+        if definition.from.is_local() && !has_ended && !is_stopped {
             let readers = Readers::without_positions(source).await?;
             if readers.0.iter().all(|it| it.id != id) {
                 wait("it has not registered at this group; start a proxy");
@@ -310,26 +303,20 @@ impl Mirror {
         moving: Option<&str>,
     ) -> Result<(), Error> {
         let Some(home) = &self.home else { return Ok(()) };
-        let route = any.cluster.route(EVENT_RULES_TOPIC).await?;
-        let readable = route.queue_datas.iter().find(|it| perm::may_read(it.perm));
-        let holder = readable.ok_or_else(|| Error::no_such("topic", EVENT_RULES_TOPIC))?;
-        let holder = Group::of(&any.cluster, info, &holder.broker_name)?;
-        let key = format!("mirror/{}", self.name);
-        let Some((offset, bytes)) = holder.get(EVENT_RULES_TOPIC, &key).await? else {
+        let definitions = Definitions::read(&any.cluster, info).await?;
+        if !definitions.were_read() {
+            return Err(Error::no_such("topic", EVENT_RULES_TOPIC));
+        }
+
+        // The mirror may have been deleted meanwhile.
+        let mut all = definitions.of_kind::<Record>(KIND)?.into_iter();
+        let Some(mut stored) = all.find(|it| it.record.identity.id == self.id) else {
             return Ok(());
         };
-        let change = serde_json::from_slice::<Value>(&bytes);
-        let mut record =
-            change.map_err(|it| Error::unreadable(&holder.address, it))?["value"].take();
-        // The mirror may have been deleted meanwhile.
-        if record["identity"]["id"] != *self.id {
-            return Ok(());
-        }
-        record["identity"]["home"] = json!(home);
-        record["identity"]["moving"] = json!(moving);
-        record["revision"] = json!(record["revision"].as_i64().unwrap_or(0) + 1);
-        let change = json!({"after": offset, "value": record}).to_string();
-        holder.put(EVENT_RULES_TOPIC, Some(offset), &[(&key, change.as_bytes())]).await.map(drop)
+        stored.record.identity.home.clone_from(home);
+        stored.record.identity.moving = moving.map(str::to_owned);
+        stored.record.revision += 1;
+        stored.save().await
     }
 }
 
@@ -347,16 +334,19 @@ pub(super) async fn refuse_users(
     )))
 }
 
-/// The key of a queue map, its offset with the stored value, and its contents.
-type StoredMap = (String, (i64, Value), Map);
+/// A queue map, with its key and the offset of that key.
+pub(super) struct StoredMap {
+    pub(super) key: String,
+    pub(super) offset: i64,
+    pub(super) map: QueueMap,
+}
 
 pub(super) fn maps(keys: Values) -> Result<Vec<StoredMap>, Error> {
     let mut maps = Vec::new();
-    for (key, (offset, bytes)) in keys.into_iter().filter(|it| it.0.starts_with("map/")) {
-        let malformed = |it| Error::unreadable("a mirror's home", format!("{key}: {it}"));
-        let value: Value = serde_json::from_slice(&bytes).map_err(malformed)?;
-        let map = Map::deserialize(&value).map_err(malformed)?;
-        maps.push((key, (offset, value), map));
+    for (key, (offset, bytes)) in keys.into_iter().filter(|it| it.0.starts_with(map::KEY_PREFIX)) {
+        let map = serde_json::from_slice(&bytes)
+            .map_err(|error| Error::unreadable("a mirror's home", format!("{key}: {error}")))?;
+        maps.push(StoredMap { key, offset, map });
     }
     Ok(maps)
 }
@@ -369,11 +359,6 @@ pub(super) async fn table(group: &Group, id: &str) -> Result<Values, Error> {
         values.extend(group.values((&topic, queue_id)).await?);
     }
     Ok(values)
-}
-
-/// The source topic of a key, if the key is that of a checkpoint.
-pub(super) fn checkpoint_topic(key: &str) -> Option<&str> {
-    Some(key.strip_prefix("copy/")?.split_once('/')?.0)
 }
 
 /// The stored messages of a topic. Dead letters that were redriven or discarded are left out.
@@ -395,10 +380,4 @@ pub(super) async fn ranges(
         end: it.max_offset,
     });
     Ok(ranges.collect())
-}
-
-/// Whether the side `from` or `to` of a mirror is this cluster.
-fn is_local(record: &Value, side: &str) -> bool {
-    let side = &record["definition"][side];
-    side["nameserver"].is_null() && side["proxy"].is_null()
 }

@@ -3,27 +3,28 @@
 
 use std::collections::BTreeSet;
 
+use admin::Error;
+use admin::archives::retention::BrokerRetention;
+use admin::archives::{Archive, count};
+use admin::scaling::copy::Mover;
+use admin::scaling::group::{Group, records};
+use admin::scaling::{DependentKind, Handling, Progress, Rows};
+use admin::scan::QueueRange;
+use admin::stored::{Definitions, Stored};
+use admin::update::delete_route;
+use definitions::keys::ARCHIVE;
+use events::rule::{self, Replay, reader_group};
 use protocol::archives::{self, Part};
 use protocol::attributes::RESERVE_TIME;
 use protocol::body::ClusterInfo;
 use protocol::body::scaling::Dependents;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
-use protocol::name::EVENT_RULES_TOPIC;
 use protocol::reply::ReplyCode;
 use protocol::whole_batch;
-use serde::Deserialize as _;
-use serde_json::{Value, json};
 
-use super::Progress;
-use super::copy::Mover;
-use super::flows::Configuration;
-use super::group::{Group, records};
-use super::report::{DependentKind, Handling, Rows};
-use crate::archives::retention::BrokerRetention;
-use crate::archives::{Archive, count};
-use crate::error::Error;
-use crate::scan::QueueRange;
-use crate::update::delete_route;
+use crate::archives::definition;
+use crate::migration;
+use crate::names::Reader;
 
 /// The events of an archive in one topic of the source.
 struct Move {
@@ -35,46 +36,34 @@ struct Move {
     events: i64,
 }
 
-/// The archives that have a retention, or `None` while their definitions are being moved. The messages of their buses
-/// cannot be adopted, because an archive would copy them again from the new queues.
-pub(super) async fn of_cluster(any: &Group) -> Result<Option<Vec<Archive>>, Error> {
-    let stored = Configuration::read(&any.cluster, &any.cluster.info().await?).await?;
-    (!stored.is_unreadable).then(|| retaining(&stored)).transpose()
-}
-
-fn retaining(stored: &Configuration) -> Result<Vec<Archive>, Error> {
-    Ok(Archive::all(stored)?.into_iter().filter(|it| it.retention_hours() > 0).collect())
-}
-
 /// Removes the messages that move with an archive, and those that only an ended replay has left unread.
-pub(super) fn exclude(stored: &Configuration, all: &mut Dependents) -> Result<(), Error> {
+pub(super) fn exclude(stored: &Definitions, all: &mut Dependents) -> Result<(), Error> {
     // An archive reads its bus. As unconsumed messages, its events would be archived again with a new store time.
-    let buses = BTreeSet::from_iter(retaining(stored)?.into_iter().map(|it| it.bus_topic));
+    let buses = BTreeSet::from_iter(Archive::retaining(stored)?.into_iter().map(|it| it.bus_topic));
     all.unconsumed.retain(|it| {
         !stored.is_unreadable && !archives::has_copies(&it.topic) && !buses.contains(&it.topic)
     });
-    let group = |key: &String| format!("EVENTBRIDGE%{}", key.replace('.', "|").replace('/', "%%"));
-    let running = BTreeSet::from_iter(running_replays(stored).map(|(key, _)| group(key)));
+
+    let group = |Replay { bus, name, .. }| Reader::Replay { bus, replay: name }.group();
+    let running = BTreeSet::from_iter(running_replays(stored)?.into_iter().map(group));
+    let prefix = reader_group(&[]);
     all.unread.retain(|it| {
-        let rest = it.group.strip_prefix("EVENTBRIDGE%").unwrap_or_default();
+        let rest = it.group.strip_prefix(&prefix).unwrap_or_default();
         let is_replay = !rest.starts_with('%') && rest.contains("%%");
         it.active || running.contains(&it.group) || !(is_replay || archives::has_copies(&it.topic))
     });
     Ok(())
 }
 
-fn running_replays(stored: &Configuration) -> impl Iterator<Item = (&String, &Value)> {
-    stored.replays.iter().filter(|(_, record)| record["state"] == "running")
-}
-
-/// A replay reads the parts that its archive had at its start.
-fn parts_of(replay: &Value) -> Vec<Part> {
-    Vec::deserialize(&replay["moved"]).unwrap_or_default()
+/// Each of them reads the parts that its archive had at its start.
+fn running_replays(stored: &Definitions) -> Result<Vec<Replay>, Error> {
+    let all = stored.of_kind::<Replay>("replay")?.into_iter().map(|it| it.record);
+    Ok(all.filter(|replay| replay.state == rule::Progress::Running).collect())
 }
 
 pub(super) async fn add_rows(
     mover: &Mover,
-    stored: &Configuration,
+    stored: &Definitions,
     now_ms: i64,
     rows: &mut Rows,
 ) -> Result<(), Error> {
@@ -83,7 +72,7 @@ pub(super) async fn add_rows(
     if stored.is_unreadable {
         rows.add(kind, "", None, (Handling::Wait, "the definitions of archives are being moved"));
     }
-    for archive in retaining(stored)? {
+    for archive in Archive::retaining(stored)? {
         let name = &archive.name;
         let waiting = count(source, &archive.waiting(source, now_ms).await?).await?;
         if waiting > 0 {
@@ -101,10 +90,11 @@ pub(super) async fn add_rows(
                 }
             }
         }
-        for (replay, record) in running_replays(stored) {
-            if record["archive"] == **name && parts_of(record) != archive.moved {
+        for replay in running_replays(stored)? {
+            if replay.archive.as_ref() == Some(name) && replay.moved != archive.moved {
+                let Replay { bus, name: replay, .. } = replay;
                 let detail =
-                    format!("the replay {replay} reads its events here; wait, or cancel it");
+                    format!("the replay {bus}/{replay} reads its events here; wait, or cancel it");
                 rows.add(kind, name, None, (Handling::Wait, &detail));
             }
         }
@@ -115,12 +105,14 @@ pub(super) async fn add_rows(
 /// Moves the events of all archives that are not waiting for a proxy. The source must no longer receive events.
 pub(super) async fn move_all(
     mover: &Mover,
-    stored: &Configuration,
+    stored: &Definitions,
     now_ms: i64,
     progress: Progress<'_>,
 ) -> Result<(), Error> {
     let Mover { source, target, .. } = mover;
-    for mut archive in retaining(stored)? {
+    let mut records = stored.parsed(ARCHIVE, migration::archive)?;
+    for archive in Archive::retaining(stored)? {
+        let Some(record) = records.iter_mut().find(|it| it.name == archive.name) else { continue };
         if count(source, &archive.waiting(source, now_ms).await?).await? > 0 {
             continue;
         }
@@ -139,15 +131,14 @@ pub(super) async fn move_all(
                     part.until_ms = part.until_ms.max(newest_ms + 1);
                 }
             }
-            let mut parts = archive.moved.clone();
+            let parts = &mut record.record.moved;
             match parts.iter_mut().find(|it| Some(&**it) == before.as_ref()) {
                 Some(it) => *it = part,
                 None => parts.push(part),
             }
-            if !save(mover, stored, &archive, &parts).await? {
+            if !save(mover, record).await? {
                 break;
             }
-            archive.moved = parts;
         }
     }
     Ok(())
@@ -232,26 +223,15 @@ async fn copy(mover: &Mover, from: &QueueRange, topic: &str) -> Result<i64, Erro
 }
 
 /// Stores the parts of an archive. Returns false if it has changed meanwhile, or the retirement has been cancelled.
-async fn save(
-    mover: &Mover,
-    stored: &Configuration,
-    archive: &Archive,
-    parts: &[Part],
-) -> Result<bool, Error> {
-    let (key, Some(holder)) = (format!("archive/{}", archive.name), &stored.holder) else {
-        return Ok(false);
-    };
-    let Some((offset, body)) = holder.get(EVENT_RULES_TOPIC, &key).await? else { return Ok(false) };
-    let mut record = serde_json::from_slice::<Value>(&body).unwrap_or_default()["value"].take();
+async fn save(mover: &Mover, archive: &mut Stored<definition::Archive>) -> Result<bool, Error> {
     let retirement = mover.source.status().await?.and_then(|it| it.retirement);
-    if retirement.is_none_or(|it| it.id != mover.retirement)
-        || !Archive::read(stored, &record).is_ok_and(|it| it == *archive)
-    {
+    if retirement.is_none_or(|it| it.id != mover.retirement) {
         return Ok(false);
     }
-    record["moved"] = json!(parts);
-    let change = json!({"after": offset, "value": record}).to_string();
-    holder.put(EVENT_RULES_TOPIC, Some(offset), &[(&key, change.as_bytes())]).await.map(|_| true)
+    match archive.save().await {
+        Err(error) if error.is(ReplyCode::PreconditionFailed) => Ok(false),
+        saved => saved.map(|()| true),
+    }
 }
 
 /// Deletes the topics of parts that have left the source, and the unfinished ones that this retirement no longer needs.
@@ -273,15 +253,15 @@ pub(super) async fn remove_unused(
         return Ok(());
     }
     // The definitions are read last, so they cover every topic that a concurrent run has created.
-    let stored = Configuration::read(&source.cluster, info).await?;
-    let mut used = Vec::from_iter(running_replays(&stored).flat_map(|it| parts_of(it.1)));
+    let stored = Definitions::read(&source.cluster, info).await?;
+    let mut used = Vec::from_iter(running_replays(&stored)?.into_iter().flat_map(|it| it.moved));
     for archive in Archive::all(&stored)? {
         if !is_cancelled {
             used.extend(destinations(mover, &archive).into_iter().map(|it| it.1));
         }
         used.extend(archive.moved);
     }
-    found.retain(|(_, topic)| stored.holder.is_some() && used.iter().all(|it| it.topic != *topic));
+    found.retain(|(_, topic)| stored.were_read() && used.iter().all(|it| it.topic != *topic));
     for (Group { cluster, address, .. }, topic) in found {
         cluster.ask(address, &DeleteTopic { topic: topic.clone() }).await?;
         delete_route(cluster, &topic, None).await.into_result()?;

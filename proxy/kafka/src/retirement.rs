@@ -1,5 +1,12 @@
 //! Waits for the transactions of Kafka producers on a retiring group, and then copies their state to the target.
 
+use admin::Error;
+use admin::scaling::copy::Mover;
+use admin::scaling::group::{Group, records};
+use admin::scaling::kafka_tables::Entry;
+use admin::scaling::owner::{Owner, Round, Stage, Step};
+use admin::scaling::{DependentKind, Handling, Progress, Rows};
+use admin::stored::Definitions;
 use futures_util::future::try_join_all;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::ScalingChange;
@@ -8,15 +15,37 @@ use protocol::kafka::{HEIR_PREFIX, producers_topic, staged_topic};
 use protocol::record::Record;
 use serde_json::json;
 
-use super::copy::Mover;
-use super::group::{Group, records};
-use super::kafka_tables::Entry;
-use crate::error::Error;
-
 const KEYS_AT_ONCE: usize = 32;
 
+/// The part of Kafka's producers in the retirement of a broker group.
+#[derive(Debug)]
+pub struct Retirement;
+
+impl Owner for Retirement {
+    fn report<'a>(&self, round: &'a mut Round, _: &'a Definitions, rows: &'a mut Rows) -> Step<'a> {
+        Box::pin(async move {
+            if has_staged(&round.mover.source).await? {
+                let detail =
+                    "they end at their commit, abort or timeout, which needs a running proxy";
+                let how = (Handling::Wait, detail);
+                rows.add(DependentKind::Transactions, "of Kafka producers", None, how);
+            }
+            Ok(())
+        })
+    }
+
+    fn advance<'a>(&self, stage: Stage, round: &'a mut Round, _: Progress<'a>) -> Step<'a, bool> {
+        Box::pin(async move {
+            if stage == Stage::Empty {
+                move_all(&round.mover).await?;
+            }
+            Ok(true)
+        })
+    }
+}
+
 /// Whether the group has batches of a transaction that has not completed.
-pub(super) async fn has_staged(source: &Group) -> Result<bool, Error> {
+async fn has_staged(source: &Group) -> Result<bool, Error> {
     // A piece moves only from the first topic to the second.
     let has_piece = |record: &Record<'_>| FirstPiece::of(record.body).is_some();
     Ok(has_any(source, &producers_topic(&source.name), has_piece).await?
@@ -41,7 +70,7 @@ async fn has_any(
 }
 
 /// Copies the states, and tells the proxies to look for them on the target. The source must have no partition left.
-pub(super) async fn move_all(Mover { source, target, .. }: &Mover) -> Result<(), Error> {
+async fn move_all(Mover { source, target, .. }: &Mover) -> Result<(), Error> {
     let key = format!("{HEIR_PREFIX}{}", source.name);
     let Some(mut heir) = Entry::read(&source.cluster, key).await? else { return Ok(()) };
     let from = producers_topic(&source.name);
