@@ -24,8 +24,8 @@ pub(crate) struct Job {
     pub(crate) chunks: Vec<Chunk>,
     /// The answer to [`Outcome::probe`].
     pub(crate) ends: Option<Vec<QueueEnd>>,
-    /// The answer to [`Outcome::census`].
-    pub(crate) census: Option<Arc<Census>>,
+    /// The answer to [`Outcome::source_check`].
+    pub(crate) source_check: Option<Arc<SourceCheck>>,
     /// Whether no more input will come.
     pub(crate) is_last: bool,
 }
@@ -40,7 +40,7 @@ pub(crate) struct QueueEnd {
 
 /// The state of a flow's source some time after a task has computed a watermark.
 #[derive(Debug, Default)]
-pub(crate) struct Census {
+pub(crate) struct SourceCheck {
     pub(crate) queues: Vec<String>,
     /// The highest watermark that the flows which write the source allow, once the queues are read
     /// to their `ends`.
@@ -49,11 +49,11 @@ pub(crate) struct Census {
     pub(crate) ends: Vec<i64>,
     /// The name of a flow that writes the source and does not catch up.
     pub(crate) awaited: Option<String>,
-    /// The reason why the queues could not be listed. Such a census confirms no watermark.
+    /// The reason why the queues could not be listed. Such a source check confirms no watermark.
     pub(crate) failure: Option<String>,
 }
 
-impl Census {
+impl SourceCheck {
     /// Whether the source has a queue besides these.
     pub(crate) fn has_other_than(&self, known: &[String]) -> bool {
         let known: HashSet<&String> = known.iter().collect();
@@ -71,7 +71,7 @@ pub(crate) struct Outcome {
     /// The source queues whose ends the processor wants to know.
     pub(crate) probe: Option<Vec<String>>,
     /// A watermark that the processor wants to have confirmed.
-    pub(crate) census: Option<i64>,
+    pub(crate) source_check: Option<i64>,
     /// The indexes of the inputs that should wait, because their events would only fill the state.
     pub(crate) ahead: Vec<usize>,
     /// Whether the batch must be committed before the next job begins.

@@ -17,7 +17,7 @@ use crate::outside::{INSPECTION_TIMEOUT, Outside, limited};
 use crate::shared::Shared;
 use crate::source::Source;
 use crate::topology::refusal_of_stock;
-use crate::{namesakes, schemas, source_warnings, table_findings};
+use crate::{name_clashes, schemas, source_warnings, table_findings};
 
 /// The period whose messages give the rate of a source, and the shortest one if the topic is younger.
 const RATE_PERIOD_MS: i64 = 3_600_000;
@@ -99,7 +99,7 @@ pub(crate) async fn check(
         join_all((0..plan.targets().len()).map(check)).await
     };
     let (source, targets) = tokio::join!(check_outside(shared, context, plan, identity), targets);
-    let conflicts = Box::pin(namesakes::conflicts(shared, context, plan, identity)).await;
+    let conflicts = Box::pin(name_clashes::conflicts(shared, context, plan, identity)).await;
     checks
         .extend(conflicts.into_iter().map(|problem| of_outcome("copies".to_owned(), Err(problem))));
     checks.extend(source.into_iter().chain(targets.into_iter().flatten()));

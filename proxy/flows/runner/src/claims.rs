@@ -24,7 +24,7 @@ use crate::backlog::Backlog;
 use crate::checkpoint::Work;
 use crate::delivery::Deliverer;
 use crate::parcel::Parcel;
-use crate::{names, namesakes};
+use crate::{name_clashes, names};
 
 /// Limit (Running flows): Tables whose changes one copy gets from topics, unless the
 /// source has `mergeSchemas: true`.
@@ -96,7 +96,7 @@ impl Claims {
 
 /// A number that is equal for tables that have the same name and the same copy.
 fn copy_number(target: &CompiledTarget, table: &str, parcel: &Parcel) -> Option<u64> {
-    let place = namesakes::place(target, &parcel.event)?;
+    let place = name_clashes::place(target, &parcel.event)?;
     let name = table.rsplit('.').next()?;
     let schema = place.schema.unwrap_or_default();
     Some(names::table_number(&format!("{name}\0{schema}\0{}", place.name)))

@@ -20,7 +20,7 @@ use crate::draft::Draft;
 use crate::host::Skip;
 use crate::log::BrokerLog;
 use crate::meter::{PAUSE_MAX, TaskMeter};
-use crate::namesakes::{Namesakes, Route};
+use crate::name_clashes::{NameClashes, Route};
 use crate::parcel::Parcel;
 use crate::send::send_all;
 use crate::shared::{Instance, is_built_in};
@@ -51,7 +51,7 @@ pub(crate) struct Deliverer {
     /// The task that reads the outbox, if there is one.
     pub(crate) spec: Option<Spec>,
     opened: Mutex<Option<Arc<Opened>>>,
-    namesakes: Namesakes,
+    name_clashes: NameClashes,
     /// The earliest time of the next attempt under the target's rate limit.
     next_attempt: Mutex<Instant>,
 }
@@ -97,7 +97,7 @@ impl Deliverer {
             refused_tables: BTreeMap::new(),
             spec: None,
             opened: Mutex::default(),
-            namesakes: Namesakes::default(),
+            name_clashes: NameClashes::default(),
             next_attempt: Mutex::new(clock::instant()),
         }
     }
@@ -412,7 +412,7 @@ impl Deliverer {
             })
             .collect();
         let writing = outside::caught(async {
-            Box::pin(self.check_namesakes(target, batch)).await?;
+            Box::pin(self.check_name_clashes(target, batch)).await?;
             for parcel in batch {
                 if parcel.is_truncation() {
                     Box::pin(self.check_truncation(target, parcel)).await?;
@@ -454,7 +454,7 @@ impl Deliverer {
         })
     }
 
-    async fn check_namesakes(
+    async fn check_name_clashes(
         &self,
         target: &CompiledTarget,
         batch: &[&Parcel],
@@ -474,7 +474,7 @@ impl Deliverer {
         let route = Route { database, plan: &self.instance.flow.plan, index: self.index, target };
         if route.needs_check() {
             for parcel in batch {
-                self.namesakes.check(route, &parcel.event).await?;
+                self.name_clashes.check(route, &parcel.event).await?;
             }
         }
         Ok(())

@@ -16,8 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use worker::offsets;
 
 use crate::ahead;
-use crate::batch::{BATCH_BYTES, Batch, Census, Job, Outcome, QueueEnd};
-use crate::census::Rounds;
+use crate::batch::{BATCH_BYTES, Batch, Job, Outcome, QueueEnd, SourceCheck};
 use crate::checkpoint::Work;
 use crate::copies::TargetCopies;
 use crate::draft::{Destination, Draft};
@@ -28,6 +27,7 @@ use crate::meter::{BROKER_PAUSE_MAX, PAUSE_MAX, Retry};
 use crate::names;
 use crate::partition::Partition;
 use crate::shared::Instance;
+use crate::source_check::Rounds;
 use crate::store::{Task, complete_positions};
 use crate::topology::{Kind, Spec};
 
@@ -45,8 +45,8 @@ pub(crate) struct Feed<'t> {
     partition: Option<Partition>,
     probes: FuturesUnordered<BoxFuture<'static, Vec<QueueEnd>>>,
     rounds: Arc<Rounds>,
-    /// The census in progress.
-    census: FuturesUnordered<BoxFuture<'static, Round>>,
+    /// The source check in progress.
+    source_check: FuturesUnordered<BoxFuture<'static, Round>>,
     /// The indexes of the inputs that must wait for the others.
     ahead: watch::Sender<Vec<usize>>,
     has_more: bool,
@@ -60,10 +60,10 @@ pub(crate) struct Feed<'t> {
     writer: Retry,
 }
 
-/// A finished census.
+/// A finished source check.
 struct Round {
-    census: Arc<Census>,
-    /// The watermark that the census was asked to confirm.
+    source_check: Arc<SourceCheck>,
+    /// The watermark that the source check was asked to confirm.
     watermark_ms: i64,
 }
 
@@ -129,7 +129,7 @@ impl<'t> Feed<'t> {
             partition,
             probes: FuturesUnordered::new(),
             rounds,
-            census: FuturesUnordered::new(),
+            source_check: FuturesUnordered::new(),
             ahead,
             has_more: true,
             wake_ms: None,
@@ -148,11 +148,11 @@ impl<'t> Feed<'t> {
         if let Some(queues) = outcome.probe {
             self.probes.push(spawn(probe(self.task.instance.clone(), queues)));
         }
-        if let Some(watermark_ms) = outcome.census {
+        if let Some(watermark_ms) = outcome.source_check {
             let rounds = self.rounds.clone();
             let instance = self.task.instance.clone();
-            self.census.push(spawn(async move {
-                Round { census: rounds.take(&instance).await, watermark_ms }
+            self.source_check.push(spawn(async move {
+                Round { source_check: rounds.take(&instance).await, watermark_ms }
             }));
         }
         self.ahead.send_if_modified(|known| std::mem::replace(known, outcome.ahead) != *known);
@@ -189,8 +189,12 @@ impl<'t> Feed<'t> {
                 tokio::time::sleep(HOLD_PERIOD).await;
             }
 
-            job.census =
-                self.census.next().now_or_never().flatten().map(|round| self.handle_census(round));
+            job.source_check = self
+                .source_check
+                .next()
+                .now_or_never()
+                .flatten()
+                .map(|round| self.handle_source_check(round));
             job.is_last = match &self.partition {
                 Some(partition) => partition.end.is_some(),
                 None => self.inputs.is_empty(),
@@ -211,7 +215,7 @@ impl<'t> Feed<'t> {
             tokio::select! {
                 biased;
                 Some(ends) = self.probes.next() => job.ends = Some(ends),
-                Some(round) = self.census.next() => job.census = Some(self.handle_census(round)),
+                Some(round) = self.source_check.next() => job.source_check = Some(self.handle_source_check(round)),
                 chunks = next_chunks(&mut self.partition), if may_read && is_outside => {
                     let first = chunks.iter().find(|chunk| !chunk.events.is_empty());
                     if let Some(chunk) = first {
@@ -231,17 +235,18 @@ impl<'t> Feed<'t> {
         }
     }
 
-    /// Acts on the findings of a census that the processor cannot act on.
-    fn handle_census(&mut self, round: Round) -> Arc<Census> {
-        let Round { census, watermark_ms } = round;
+    /// Acts on the findings of a source check that the processor cannot act on.
+    fn handle_source_check(&mut self, round: Round) -> Arc<SourceCheck> {
+        let Round { source_check, watermark_ms } = round;
         if let Kind::Keyed { senders, .. } = &self.task.spec.kind
-            && census.has_other_than(senders)
+            && source_check.has_other_than(senders)
         {
             self.task.instance.new_queues.notify_one();
         }
 
-        let awaited = census.awaited.as_ref().filter(|_| census.limit_ms < watermark_ms);
-        match (&census.failure, awaited) {
+        let awaited =
+            source_check.awaited.as_ref().filter(|_| source_check.limit_ms < watermark_ms);
+        match (&source_check.failure, awaited) {
             (Some(reason), _) => drop(self.writer.failed(format!(
                 "windows and timers wait until the queues of the source can be listed: {reason}"
             ))),
@@ -252,7 +257,7 @@ impl<'t> Feed<'t> {
             (None, None) => self.writer.succeeded(),
         }
 
-        census
+        source_check
     }
 
     /// Adds the pulls that are ready. Looking for them also starts the next pulls, which then run

@@ -1,6 +1,6 @@
 //! Decides the watermark to which a stateful task advances its stage.
 //!
-//! The reports of the senders yield a candidate. In the first stateful stage, a [`Census`] that
+//! The reports of the senders yield a candidate. In the first stateful stage, a [`SourceCheck`] that
 //! begins afterwards must confirm it, because the reports cannot show a queue that is new, or
 //! events that another flow has yet to write.
 
@@ -10,7 +10,7 @@ mod simulation;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::batch::{Census, Outcome, QueueEnd};
+use crate::batch::{Outcome, QueueEnd, SourceCheck};
 use crate::senders::Senders;
 
 /// The time between two confirmations of a watermark for which no deadline waits.
@@ -29,13 +29,13 @@ pub(crate) struct Keyed {
     asked_ms: i64,
 }
 
-/// The progress of a census, with the candidate for which it was requested.
+/// The progress of a source check, with the candidate for which it was requested.
 #[derive(Debug)]
 enum Confirmation {
     Idle,
     Asked(i64),
-    /// The task has yet to receive the events before the ends of the census.
-    Counted(i64, Arc<Census>),
+    /// The task has yet to receive the events before the ends of the source check.
+    Counted(i64, Arc<SourceCheck>),
 }
 
 impl Keyed {
@@ -51,22 +51,23 @@ impl Keyed {
         }
     }
 
-    /// Accepts the result of a census, unless it has found a queue that the task does not know.
-    pub(crate) fn counted(&mut self, census: Arc<Census>) {
+    /// Accepts the result of a source check, unless it has found a queue that the task does not know.
+    pub(crate) fn counted(&mut self, source_check: Arc<SourceCheck>) {
         if let Some(Confirmation::Asked(candidate_ms)) = self.confirmation {
-            self.confirmation = Some(if self.senders.lack_queue_of(&census) {
+            self.confirmation = Some(if self.senders.lack_queue_of(&source_check) {
                 Confirmation::Idle
             } else {
-                Confirmation::Counted(candidate_ms, census)
+                Confirmation::Counted(candidate_ms, source_check)
             });
         }
     }
 
     pub(crate) fn probed(&mut self, ends: &[QueueEnd]) {
         self.senders.probed(ends);
-        // A queue that was truncated or created again would not reach the end of the census.
-        if let Some(Confirmation::Counted(_, census)) = &self.confirmation {
-            let counted: HashMap<_, _> = census.queues.iter().zip(&census.ends).collect();
+        // A queue that was truncated or created again would not reach the end of the source check.
+        if let Some(Confirmation::Counted(_, source_check)) = &self.confirmation {
+            let counted: HashMap<_, _> =
+                source_check.queues.iter().zip(&source_check.ends).collect();
 
             if ends.iter().any(|end| {
                 counted.get(&end.queue).is_some_and(|counted_end| end.offset < **counted_end)
@@ -76,16 +77,16 @@ impl Keyed {
         }
     }
 
-    /// Moves the target as far as the reports and the census allow.
+    /// Moves the target as far as the reports and the source check allow.
     pub(crate) fn update_target(&mut self) {
         self.candidate_ms = self.senders.advance();
 
         let confirmed_ms = match &self.confirmation {
             None => self.candidate_ms,
-            Some(Confirmation::Counted(candidate_ms, census))
-                if self.senders.have_reached(census) =>
+            Some(Confirmation::Counted(candidate_ms, source_check))
+                if self.senders.have_reached(source_check) =>
             {
-                let confirmed_ms = census.limit_ms.min(*candidate_ms);
+                let confirmed_ms = source_check.limit_ms.min(*candidate_ms);
                 self.confirmation = Some(Confirmation::Idle);
                 confirmed_ms
             }
@@ -97,11 +98,11 @@ impl Keyed {
     }
 
     /// Moves the target to the next deadline, although the task has not reached the ends of the
-    /// census. A long history that another flow has written need not fit into the state, and its
+    /// source check. A long history that another flow has written need not fit into the state, and its
     /// oldest part is the least likely to change.
     pub(crate) fn make_room(&mut self, deadline_ms: i64) {
-        if matches!(&self.confirmation, Some(Confirmation::Counted(_, census))
-            if !census.ends.is_empty() && deadline_ms <= census.limit_ms.min(self.candidate_ms))
+        if matches!(&self.confirmation, Some(Confirmation::Counted(_, source_check))
+            if !source_check.ends.is_empty() && deadline_ms <= source_check.limit_ms.min(self.candidate_ms))
         {
             self.target_ms = self.target_ms.max(deadline_ms);
             self.is_advancing = true;
@@ -122,7 +123,7 @@ impl Keyed {
         let confirmation = self.confirmation.as_mut()?;
 
         let mut probe_ms = None;
-        let mut census_ms = None;
+        let mut source_check_ms = None;
         if deadline_ms.is_some() || !is_last_stage {
             let needed_ms = deadline_ms.map(|at_ms| at_ms.saturating_sub(self.candidate_ms));
             probe_ms = self.senders.probe_at(needed_ms.filter(|_| is_last_stage));
@@ -137,12 +138,12 @@ impl Keyed {
             if is_awaited || (now_ms - self.asked_ms).abs() >= IDLE_PERIOD_MS {
                 *confirmation = Confirmation::Asked(self.candidate_ms);
                 self.asked_ms = now_ms;
-                outcome.census = Some(self.candidate_ms);
+                outcome.source_check = Some(self.candidate_ms);
             } else {
-                census_ms = Some(self.asked_ms + IDLE_PERIOD_MS);
+                source_check_ms = Some(self.asked_ms + IDLE_PERIOD_MS);
             }
         }
 
-        probe_ms.into_iter().chain(census_ms).min()
+        probe_ms.into_iter().chain(source_check_ms).min()
     }
 }

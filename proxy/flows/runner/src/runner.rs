@@ -33,7 +33,7 @@ use crate::report::{Metrics, Status};
 use crate::settlement::Settlement;
 use crate::shared::{Instance, Shared};
 use crate::source::{Cluster, Source};
-use crate::standby::{Namesake, Snapshot, Translation, install, retention, snapshot};
+use crate::standby::{RemoteFlow, Snapshot, Translation, install, retention, snapshot};
 use crate::threads::Threads;
 use crate::topology::{Kind, Spec, Topology, refusal_of_stock};
 use crate::{
@@ -500,8 +500,8 @@ impl Runner {
     }
 
     /// Gives a mirror access to a flow at its source. `targets` has the names of that flow's targets.
-    pub fn namesake(&self, flow: &Flow, targets: Vec<String>) -> Namesake {
-        Namesake::new(self.instance(flow), targets)
+    pub fn remote_flow(&self, flow: &Flow, targets: Vec<String>) -> RemoteFlow {
+        RemoteFlow::new(self.instance(flow), targets)
     }
 
     /// A broker that lacks the conditional group append, if there is one.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use flow_state::{Progress, Watermarks};
 
-use crate::batch::{Census, QueueEnd};
+use crate::batch::{QueueEnd, SourceCheck};
 use crate::checkpoint::Sender;
 use crate::names;
 
@@ -114,16 +114,20 @@ impl Senders {
         self.watermarks.inputs().iter().map(|input| input.watermark_ms).max().unwrap_or(i64::MIN)
     }
 
-    /// Whether the census found a queue for which there is no sender.
-    pub(crate) fn lack_queue_of(&self, census: &Census) -> bool {
-        census.has_other_than(&self.current)
+    /// Whether the source check found a queue for which there is no sender.
+    pub(crate) fn lack_queue_of(&self, source_check: &SourceCheck) -> bool {
+        source_check.has_other_than(&self.current)
     }
 
-    /// Whether all events before the ends of a census have been received.
-    pub(crate) fn have_reached(&self, census: &Census) -> bool {
+    /// Whether all events before the ends of a source check have been received.
+    pub(crate) fn have_reached(&self, source_check: &SourceCheck) -> bool {
         let offsets: HashMap<_, _> =
             self.known.iter().map(|known| (&known.name, known.offset)).collect();
-        census.queues.iter().zip(&census.ends).all(|(queue, end)| offsets.get(queue) >= Some(end))
+        source_check
+            .queues
+            .iter()
+            .zip(&source_check.ends)
+            .all(|(queue, end)| offsets.get(queue) >= Some(end))
     }
 
     /// The shuffle queues in which no sender holds the watermark back.

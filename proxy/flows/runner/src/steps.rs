@@ -231,8 +231,8 @@ impl Steps {
             if let Some(ends) = job.ends {
                 keyed.probed(&ends);
             }
-            if let Some(census) = job.census {
-                keyed.counted(census);
+            if let Some(source_check) = job.source_check {
+                keyed.counted(source_check);
             }
         }
 

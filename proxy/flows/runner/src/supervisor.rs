@@ -13,8 +13,8 @@ use tokio::sync::watch;
 use tracing::warn;
 use worker::{Members, SharedTask, Stop, Supervisor};
 
-use crate::census::Rounds;
 use crate::shared::Instance;
+use crate::source_check::Rounds;
 use crate::store::Task;
 use crate::topology::{Kind, Spec, Topology};
 use crate::{finished, task};

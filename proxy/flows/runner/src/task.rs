@@ -11,11 +11,11 @@ use tokio::sync::{Mutex, watch};
 use worker::Members;
 
 use crate::batch::Batch;
-use crate::census::Rounds;
 use crate::feed::Feed;
 use crate::journal::{Halt, StateWrite};
 use crate::meter::{BROKER_PAUSE_MAX, PAUSE_MAX, Retry};
 use crate::processor::Processor;
+use crate::source_check::Rounds;
 use crate::store::{Store, Task};
 use crate::topology::{Kind, Spec};
 

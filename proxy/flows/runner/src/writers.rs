@@ -14,7 +14,7 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use worker::offsets;
 
-use crate::batch::Census;
+use crate::batch::SourceCheck;
 use crate::checkpoint::Work;
 use crate::host::Flow;
 use crate::links::Links;
@@ -60,9 +60,13 @@ pub(crate) struct WriterProgress {
 }
 
 impl Writers {
-    /// Lowers the limit of a census, which then holds once the source is read to its present end.
+    /// Lowers the limit of a source check, which then holds once the source is read to its present end.
     /// Returns whether the source has writers.
-    pub(crate) async fn limit(&mut self, reader: &Instance, census: &mut Census) -> bool {
+    pub(crate) async fn limit(
+        &mut self,
+        reader: &Instance,
+        source_check: &mut SourceCheck,
+    ) -> bool {
         let links = reader.shared.links.lock().clone();
         if !Arc::ptr_eq(&links, &self.links) {
             *self = Self { links: links.clone(), ..Self::default() };
@@ -72,17 +76,17 @@ impl Writers {
         for writer in writers {
             let observed = self.observe(reader, writer, 1).await;
             let limit_ms = limit_of(&reader.flow, writer, &observed, clock::now_ms());
-            census.limit_ms = census.limit_ms.min(limit_ms);
-            if writer.paused && limit_ms <= census.limit_ms
+            source_check.limit_ms = source_check.limit_ms.min(limit_ms);
+            if writer.paused && limit_ms <= source_check.limit_ms
                 || limit_ms == i64::MIN && self.doublings > 1
             {
-                census.awaited = Some(writer.plan.name().to_owned());
+                source_check.awaited = Some(writer.plan.name().to_owned());
             }
         }
 
-        census.awaited = self.paused.take().or_else(|| census.awaited.take());
+        source_check.awaited = self.paused.take().or_else(|| source_check.awaited.take());
         let doubled = DOUBLINGS_MAX.min(self.doublings + 1);
-        self.doublings = if census.limit_ms == i64::MIN { doubled } else { 0 };
+        self.doublings = if source_check.limit_ms == i64::MIN { doubled } else { 0 };
         !writers.is_empty()
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use events::standby::{self, Copies, Source};
 use flow::{Definition, Plan, SourceKind};
-use flow_runner::{Flow, Namesake, is_inside};
+use flow_runner::{Flow, RemoteFlow, is_inside};
 use json::Exact;
 use mirror_runner::Standby;
 use serde_json::Value;
@@ -138,12 +138,12 @@ impl<'f> Sites<'f> {
     }
 
     /// Gives access to the source's flow.
-    pub(super) fn namesake(&self, pair: &Pair, source: &Record) -> Result<Namesake> {
+    pub(super) fn remote_flow(&self, pair: &Pair, source: &Record) -> Result<RemoteFlow> {
         let definition: Value = serde_json::from_str(&source.definition).unwrap_or_default();
         let targets = definition["targets"].as_array().into_iter().flatten();
         let targets = targets.filter_map(|it| Some(it["name"].as_str()?.to_owned())).collect();
         let runner = self.flows.runner.in_cluster(self.standby.source()?);
-        Ok(runner.namesake(&flow_of(pair, source)?, targets))
+        Ok(runner.remote_flow(&flow_of(pair, source)?, targets))
     }
 
     /// The topics of this cluster that a plan reads.

@@ -49,8 +49,8 @@ async fn blocker(sites: &Sites<'_>, pair: &Pair, force: bool) -> Result<Option<S
     }
     let mut session = Session::new(sites, pair, source)?;
     // Without the permission, the promotion continues and its report says so. Other failures must end first.
-    Box::pin(session.namesake.may_stop()).await?;
-    Box::pin(session.namesake.read()).await?;
+    Box::pin(session.remote_flow.may_stop()).await?;
+    Box::pin(session.remote_flow.read()).await?;
     let Snapshot { uncopied, in_delivery, .. } = session.snapshot(sites).await?;
     Ok(match () {
         () if session.is_handed_over(sites) => Some(undecided),
@@ -74,7 +74,7 @@ pub(super) async fn stop(flows: &Flows, standby: Standby) -> Result<()> {
     for pair in sites.pairs().await?.iter().filter(|pair| sites.follows(pair)) {
         if let Some(source) = pair.source.as_ref().filter(|_| pair.obstacle.is_none()) {
             let mut session = Session::new(&sites, pair, source)?;
-            let may_stop = Box::pin(session.namesake.may_stop()).await?;
+            let may_stop = Box::pin(session.remote_flow.may_stop()).await?;
             sessions.push((session, may_stop));
         }
     }
@@ -84,7 +84,7 @@ pub(super) async fn stop(flows: &Flows, standby: Standby) -> Result<()> {
     let mut stops = Vec::new();
     for (session, may_stop) in &mut sessions {
         if *may_stop {
-            stops.push(Box::pin(session.namesake.stop(sites.target_site())));
+            stops.push(Box::pin(session.remote_flow.stop(sites.target_site())));
         }
     }
     stream::iter(stops).buffered(FLOWS_AT_ONCE).try_collect::<()>().await?;

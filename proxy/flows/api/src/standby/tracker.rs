@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::Backend;
-use flow_runner::{Flow, Namesake, Runner, Snapshot, Translation};
+use flow_runner::{Flow, RemoteFlow, Runner, Snapshot, Translation};
 use mirror_runner::Goal;
 use remoting::clock;
 use worker::{Queue, Result};
@@ -41,9 +41,9 @@ pub(super) struct Tracker {
 pub(super) struct Session {
     revisions: [(String, i64); 2],
     backends: [Arc<Backend>; 2],
-    /// The source queues that the mirror no longer reads. Only a new `namesake` stops asking a broker that is lost.
+    /// The source queues that the mirror no longer reads. Only a new `remote_flow` stops asking a broker that is lost.
     ended: BTreeSet<Queue>,
-    pub(super) namesake: Namesake,
+    pub(super) remote_flow: RemoteFlow,
     target: Arc<Runner>,
     flow: Flow,
     /// The form of the keys in the state of the source's flow.
@@ -100,7 +100,7 @@ impl Tracker {
         let session = self.session.insert(session);
         let is_due = session.waiting.is_none() && clock::instant() >= session.next_at;
         if is_due {
-            session.is_outdated |= Box::pin(session.namesake.read()).await?;
+            session.is_outdated |= Box::pin(session.remote_flow.read()).await?;
         }
         // After a promotion and a restart of the mirror, the work is still at the target.
         if session.is_handed_over(sites) {
@@ -142,7 +142,7 @@ impl Session {
         Ok(Self {
             revisions: revisions(pair, source),
             ended: sites.standby.ended_queues(&sites.inputs(&flow.plan)),
-            namesake: sites.namesake(pair, source)?,
+            remote_flow: sites.remote_flow(pair, source)?,
             target: sites.flows.runner.in_cluster(backends[1].clone()),
             backends,
             flow,
@@ -161,12 +161,12 @@ impl Session {
 
     /// Whether an earlier promotion has stopped the source's flow for this target, as of the last reading.
     pub(super) fn is_handed_over(&self, sites: &Sites<'_>) -> bool {
-        self.namesake.successor() == Some(sites.target_site())
+        self.remote_flow.successor() == Some(sites.target_site())
     }
 
     /// Stores the last snapshot of a promotion.
     pub(super) async fn finish(&mut self, sites: &Sites<'_>, is_stopped: bool) -> Result<()> {
-        Box::pin(self.namesake.read()).await?;
+        Box::pin(self.remote_flow.read()).await?;
         Box::pin(self.take(sites)).await?;
         if let Some((snapshot, _)) = &mut self.waiting {
             snapshot.is_unstopped = !is_stopped;
@@ -181,7 +181,7 @@ impl Session {
     pub(super) async fn snapshot(&self, sites: &Sites<'_>) -> Result<Snapshot> {
         let standby = &sites.standby;
         let run = sites.run();
-        let mut snapshot = Box::pin(self.namesake.snapshot(sites.source_site(), &run)).await?;
+        let mut snapshot = Box::pin(self.remote_flow.snapshot(sites.source_site(), &run)).await?;
         let positions = self.positions(&snapshot);
         for (queue, _) in standby.queues(&sites.inputs(&self.flow.plan)).await? {
             if positions.iter().all(|it| it.0 != queue) {
@@ -193,7 +193,7 @@ impl Session {
         for (queue, offset) in positions {
             let first = match standby.first_copied(&queue).await? {
                 Some(first) => first,
-                None => self.namesake.end(&queue).await?,
+                None => self.remote_flow.end(&queue).await?,
             };
             snapshot.uncopied += (first - offset.max(0)).max(0).unsigned_abs();
         }
@@ -294,7 +294,7 @@ impl Session {
                     (floor.clone(), floor.offset)
                 }
             };
-            let read = (position, self.namesake.last_read(&source));
+            let read = (position, self.remote_flow.last_read(&source));
             let (offset, is_own) =
                 sites.standby.translate(&source, read, from, floor.own_offset).await?;
             self.has_own_messages |= is_own;

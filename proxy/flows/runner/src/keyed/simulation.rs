@@ -14,7 +14,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::Keyed;
-use crate::batch::{Census, Outcome, QueueEnd};
+use crate::batch::{Outcome, QueueEnd, SourceCheck};
 use crate::checkpoint::{Newest, Sender, Work};
 use crate::host::Flow;
 use crate::senders::Senders;
@@ -52,9 +52,9 @@ struct World {
     shuffle: VecDeque<(Vec<Output>, Sender)>,
     keyed: Keyed,
     stage: Stage,
-    /// The start of the census in progress, and from then on the ends of the writer's queues.
-    census: Option<(i64, Option<Vec<usize>>)>,
-    /// The stage number passed to `Keyed::new`. Only stage 1 requests a census.
+    /// The start of the source check in progress, and from then on the ends of the writer's queues.
+    source_check: Option<(i64, Option<Vec<usize>>)>,
+    /// The stage number passed to `Keyed::new`. Only stage 1 requests a source check.
     stage_number: usize,
     /// The events of each window that were sent and not counted.
     missing: BTreeMap<i64, i64>,
@@ -144,7 +144,7 @@ impl World {
             shuffle: VecDeque::new(),
             keyed: Keyed::new(senders(0, &[], i64::MIN, START_MS), i64::MIN, stage_number),
             stage: reader.plan.stage(1).unwrap(),
-            census: None,
+            source_check: None,
             missing: BTreeMap::new(),
             stage_number,
             reader,
@@ -182,7 +182,7 @@ impl World {
             let stored = self.keyed.senders.to_store();
             let watermark_ms = self.keyed.target_ms;
             let senders = senders(self.source.len(), &stored, watermark_ms, self.now_ms);
-            (self.keyed, self.census) =
+            (self.keyed, self.source_check) =
                 (Keyed::new(senders, watermark_ms, self.stage_number), None);
         }
     }
@@ -231,11 +231,12 @@ impl World {
         }
     }
 
-    fn run_census(&mut self) {
-        let Some((started_ms, ends)) = self.census.as_mut().filter(|it| it.0 <= self.now_ms) else {
+    fn run_source_check(&mut self) {
+        let Some((started_ms, ends)) = self.source_check.as_mut().filter(|it| it.0 <= self.now_ms)
+        else {
             return;
         };
-        let mut census = Census { limit_ms: i64::MAX, ..Census::default() };
+        let mut source_check = SourceCheck { limit_ms: i64::MAX, ..SourceCheck::default() };
         if let Some((writer, tasks)) = &self.writer {
             let ends = ends.get_or_insert_with(|| self.raw.iter().map(Vec::len).collect());
             let observe = |(queue, end): (usize, &usize)| Observation {
@@ -248,12 +249,12 @@ impl World {
                 return;
             }
             let progress = WriterProgress { tasks: observed, is_upstream_done: None };
-            census.limit_ms = limit_of(&self.reader, writer, &progress, self.now_ms);
-            census.ends = self.source.iter().map(|queue| queue.len() as i64).collect();
+            source_check.limit_ms = limit_of(&self.reader, writer, &progress, self.now_ms);
+            source_check.ends = self.source.iter().map(|queue| queue.len() as i64).collect();
         }
-        census.queues = (0..self.source.len()).map(name).collect();
-        self.keyed.counted(Arc::new(census));
-        self.census = None;
+        source_check.queues = (0..self.source.len()).map(name).collect();
+        self.keyed.counted(Arc::new(source_check));
+        self.source_check = None;
     }
 
     /// Returns the number of dead letters.
@@ -281,8 +282,8 @@ impl World {
         let deadline_ms = self.stage.state().unwrap().next_deadline();
         let mut outcome = Outcome::default();
         self.keyed.request(deadline_ms, true, self.now_ms, &mut outcome);
-        if outcome.census.is_some() {
-            self.census = Some((self.now_ms + 200, None));
+        if outcome.source_check.is_some() {
+            self.source_check = Some((self.now_ms + 200, None));
         }
         if outcome.probe.is_some() {
             let at_ms = self.now_ms + self.skew_ms;
@@ -316,7 +317,7 @@ fn simulate(seed: u64, stage_number: usize) -> (usize, usize) {
         world.discover();
         world.run_writer();
         world.run_sources();
-        world.run_census();
+        world.run_source_check();
         dead += world.run_keyed();
     }
     (dead, world.missing.values().filter(|count| **count != 0).count())
@@ -331,6 +332,6 @@ fn no_punctual_event_is_late_and_every_window_closes() {
 }
 
 #[test]
-fn without_the_census_events_are_late() {
+fn without_the_source_check_events_are_late() {
     assert!((0..10).any(|seed| simulate(seed, 2).0 > 0));
 }

@@ -35,7 +35,7 @@ const STOP_ATTEMPTS: usize = 200;
 
 /// A flow of another cluster.
 #[derive(Debug)]
-pub struct Namesake {
+pub struct RemoteFlow {
     /// Has the plan of this cluster's flow, and the identity and the brokers of the other one.
     instance: Arc<Instance>,
     /// The names of the other flow's targets.
@@ -55,7 +55,7 @@ struct Reading {
     state: Bytes,
 }
 
-impl Namesake {
+impl RemoteFlow {
     pub(crate) fn new(instance: Arc<Instance>, targets: Vec<String>) -> Self {
         let topology = Topology::default();
         Self { instance, targets, topology, discovered_at: None, known: HashMap::new() }

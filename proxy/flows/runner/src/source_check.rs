@@ -11,7 +11,7 @@ use remoting::clock;
 use tokio::sync::Mutex;
 use worker::{Queue, offsets};
 
-use crate::batch::Census;
+use crate::batch::SourceCheck;
 use crate::names;
 use crate::shared::Instance;
 use crate::topology::{self, list_partitions};
@@ -29,13 +29,13 @@ pub(crate) struct Rounds(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// The start and the result of the last round.
-    last: Option<(Instant, Arc<Census>)>,
+    last: Option<(Instant, Arc<SourceCheck>)>,
     writers: Writers,
 }
 
 impl Rounds {
     /// Returns the result of a round that begins after this call.
-    pub(crate) async fn take(&self, instance: &Instance) -> Arc<Census> {
+    pub(crate) async fn take(&self, instance: &Instance) -> Arc<SourceCheck> {
         let is_fixed =
             instance.outside.iter().flatten().any(|outside| outside.source.has_fixed_partitions());
         let grace = if is_fixed {
@@ -48,41 +48,47 @@ impl Rounds {
         let earliest = clock::instant() + grace;
         let mut state = self.0.lock().await;
 
-        if let Some((_, census)) = state.last.as_ref().filter(|(started, _)| *started >= earliest) {
-            return census.clone();
+        if let Some((_, source_check)) =
+            state.last.as_ref().filter(|(started, _)| *started >= earliest)
+        {
+            return source_check.clone();
         }
 
         // The tasks that ask at about the same time can use the same round.
         tokio::time::sleep_until((earliest + GRACE / 4).into()).await;
         let started = clock::instant();
-        let census = Arc::new(Box::pin(count(instance, &mut state.writers)).await);
-        state.last = Some((started, census.clone()));
-        census
+        let source_check = Arc::new(Box::pin(count(instance, &mut state.writers)).await);
+        state.last = Some((started, source_check.clone()));
+        source_check
     }
 }
 
-async fn count(instance: &Instance, writers: &mut Writers) -> Census {
-    let mut census = Census { limit_ms: i64::MAX, ..Census::default() };
-    let has_writers =
-        instance.flow.has_event_time() && Box::pin(writers.limit(instance, &mut census)).await;
+async fn count(instance: &Instance, writers: &mut Writers) -> SourceCheck {
+    let mut source_check = SourceCheck { limit_ms: i64::MAX, ..SourceCheck::default() };
+    let has_writers = instance.flow.has_event_time()
+        && Box::pin(writers.limit(instance, &mut source_check)).await;
 
     let queues = match source_queues(instance).await {
         Ok(queues) => queues,
         Err(reason) => {
-            return Census { limit_ms: i64::MIN, failure: Some(reason.to_string()), ..census };
+            return SourceCheck {
+                limit_ms: i64::MIN,
+                failure: Some(reason.to_string()),
+                ..source_check
+            };
         }
     };
 
-    census.queues = queues.iter().map(names::queue_name).collect();
+    source_check.queues = queues.iter().map(names::queue_name).collect();
     if has_writers {
         let backend = &instance.shared.brokers.backend;
         let ends = join_all(queues.iter().map(|queue| offsets::max(backend, queue))).await;
         match ends.into_iter().collect() {
-            Ok(ends) => census.ends = ends,
-            Err(_) => census.limit_ms = i64::MIN,
+            Ok(ends) => source_check.ends = ends,
+            Err(_) => source_check.limit_ms = i64::MIN,
         }
     }
-    census
+    source_check
 }
 
 /// The queues that producers can find now. While the nameservers are down, that is the last known

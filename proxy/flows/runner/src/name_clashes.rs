@@ -21,7 +21,7 @@ const UNLISTED: &str = "cannot list the tables that could share a copy";
 
 /// The tables that are known to have their copy at one target to themselves, by their subjects.
 #[derive(Debug, Default)]
-pub(crate) struct Namesakes(Mutex<HashSet<String>>);
+pub(crate) struct NameClashes(Mutex<HashSet<String>>);
 
 /// One target of a flow that reads a database.
 #[derive(Clone, Copy)]
@@ -74,7 +74,7 @@ pub(crate) async fn conflicts(
     problems
 }
 
-impl Namesakes {
+impl NameClashes {
     /// Refuses an event whose copy would also get the rows of a namesake of its table.
     pub(crate) async fn check(&self, route: Route<'_>, event: &Event) -> Result<(), SinkError> {
         let Some(subject) = &event.subject else { return Ok(()) };
@@ -92,10 +92,10 @@ impl Namesakes {
         let place = place(route.target, event);
         let mut alone = vec![subject.clone()];
         for ((name, other_place), sharers) in route.sharers(&tables) {
-            let is_namesake = |table: &&TableName| table.to_string() != *subject;
+            let is_remote_flow = |table: &&TableName| table.to_string() != *subject;
             if Some(&other_place) == place.as_ref()
                 && subject.ends_with(&format!(".{name}"))
-                && let Some(other) = sharers.iter().copied().find(is_namesake)
+                && let Some(other) = sharers.iter().copied().find(is_remote_flow)
             {
                 return Err(SinkError::refused(conflict(subject, other)));
             }
