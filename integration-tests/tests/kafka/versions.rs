@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::*;
 
-use crate::client::{Client, answer, plain, record, retry, text};
+use crate::client::{Client, answer, decode, fetch_request, plain, record, retry, text};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
 use crate::transactions::producer::Producer;
@@ -199,4 +199,40 @@ fn a_topic_is_deleted_by_the_id_from_its_creation_and_its_namesake_is_not() {
     client.create("a.t", 1, &[]).unwrap();
     assert_eq!(delete(&mut client, topic.clone().with_topic_id(id)), Err(UnknownTopicId));
     assert_eq!(delete(&mut client, topic.with_name(Some(text("a.t")))), Ok(Some(text("a.t"))));
+}
+
+#[test]
+fn a_fetch_by_id_never_returns_the_records_of_a_later_topic_with_the_same_name() {
+    let site = Site::cluster(1, 2);
+    let mut client = site.client();
+    let mut reader = Client::connect(site.proxies[1].1);
+    let mut create = |value: &str| {
+        let _absent = client.delete("a.t");
+        let topic = create_topics_request::CreatableTopic::default().with_name(text("a.t"));
+        let create = CreateTopicsRequest::default().with_topics(vec![topic.with_num_partitions(1)]);
+        let id = retry(|| {
+            let created = client.call(7, &create).topics.remove(0);
+            answer(created.error_code, created.topic_id)
+        });
+        retry(|| client.produce("a.t", 0, plain(&[record(value)])));
+        id
+    };
+    let mut fetch = |version, id| {
+        let mut request = fetch_request("", &[(0, 0)]);
+        request.topics[0].topic_id = id;
+        let topic = reader.call(version, &request).responses.remove(0);
+        assert_eq!(topic.topic_id, id);
+        let data = &topic.partitions[0];
+        answer(data.error_code, decode(data).0).map(|mut records| records.remove(0).value.unwrap())
+    };
+
+    let old = create("old");
+    for version in 13..=17 {
+        assert_eq!(retry(|| fetch(version, old)), "old");
+    }
+    assert_eq!(fetch(17, Default::default()), Err(UnknownTopicId));
+
+    let new = create("new");
+    assert_eq!(retry(|| fetch(17, new)), "new");
+    assert_eq!(fetch(17, old), Err(UnknownTopicId));
 }

@@ -76,7 +76,7 @@ apis! {
     // optimized.
     core {
         Produce 3..=11 => produce | |_, _, _| unreachable!("a connection serves these together"),
-        Fetch 4..=12 => fetch | |context, body, id| fetch::serve(&context.core, body, id),
+        Fetch 4..=17 => fetch | |context, body, id| fetch::serve(&context.core, body, id),
     }
     ListOffsets 0..=9 => list_offsets::list | list_offsets,
     Metadata 0..=12 => metadata::metadata,

@@ -15,7 +15,7 @@ use protocol::body::TopicConfig;
 use protocol::kafka::TopicRecord;
 use worker::ConfigStore;
 
-use loader::{KEY_PREFIX, Loader, is_lite};
+use loader::{Loader, is_lite};
 
 #[derive(Debug)]
 pub(crate) struct Topics {
@@ -44,14 +44,12 @@ impl Topics {
     }
 
     pub(crate) fn local_names_by_id(&self) -> HashMap<u128, String> {
-        let entry =
-            |record: TopicRecord| Some((u128::from_str_radix(&record.id, 16).ok()?, record.name));
-        self.records().into_iter().filter_map(entry).collect()
+        self.loader.names_by_id()
     }
 
     /// The local copy of all records.
     pub(crate) fn records(&self) -> Vec<TopicRecord> {
-        self.loader.store.under(KEY_PREFIX).iter().filter_map(|entry| entry.read().ok()).collect()
+        self.loader.records()
     }
 
     /// The names for a listing, each with its configuration if a master has answered for it.

@@ -41,6 +41,9 @@ const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 /// that has the records.
 const REPEATED_WAIT_MS: u32 = 500;
 
+/// The first version that names topics by their ids.
+const BY_ID_VERSION: i16 = 13;
+
 #[derive(Debug)]
 pub struct Fetch {
     wait_ms: u32,
@@ -48,6 +51,8 @@ pub struct Fetch {
     bytes_max: u32,
     session: i32,
     topics: ByTopic<Position>,
+    /// The id of each topic, from [`BY_ID_VERSION`] on. The name for an unknown id is empty.
+    ids: Vec<u128>,
 }
 
 /// The outcome of reading each partition once.
@@ -58,6 +63,11 @@ struct Round {
 }
 
 impl Fetch {
+    /// A read that the server makes for a request whose topics it has found.
+    fn continuing(topics: ByTopic<Position>, wait_ms: u32, bytes_max: u32) -> Self {
+        Self { wait_ms, bytes_min: 1, bytes_max, session: 0, topics, ids: Vec::new() }
+    }
+
     /// Each partition with the name of its topic, in the order of the request.
     fn places(&self) -> impl Iterator<Item = (&str, Position)> {
         self.topics.iter().flat_map(|(name, all)| all.iter().map(move |at| (name.as_str(), *at)))
@@ -69,7 +79,8 @@ impl Decode for Fetch {
         let since = |first, bytes| if version >= first { bytes } else { 0 };
         let limit = |bytes: i32| bytes.clamp(1, RESPONSE_BYTES_MAX) as u32;
 
-        let _replica = reader.i32()?;
+        // Only a follower names its replica, which later versions have in a tagged field.
+        reader.skip(4 - since(15, 4))?;
         let wait_ms = reader.i32()?;
         let bytes_min = reader.i32()?;
         let bytes_max = limit(reader.i32()?);
@@ -78,17 +89,24 @@ impl Decode for Fetch {
         // The skipped fields are epochs, and the first offset of a follower.
         reader.skip(since(7, 4))?;
 
-        let topics = by_topic(reader, |fields| {
+        let position = |fields: &mut Reader| {
             let partition = fields.i32()?;
             let () = fields.skip(since(9, 4))?;
             let offset = fields.i64()?;
             fields.skip(since(12, 4) + since(5, 8))?;
             Ok(Position { partition, offset, bytes_max: limit(fields.i32()?) })
-        })?;
+        };
+        let (ids, topics) = if version >= BY_ID_VERSION {
+            let read =
+                |topic: &mut Reader| Ok((topic.uuid()?, (String::new(), topic.structs(position)?)));
+            reader.structs(read)?.into_iter().unzip()
+        } else {
+            (Vec::new(), by_topic(reader, position)?)
+        };
 
         let wait_ms = if bytes_min > 0 { wait_ms.clamp(0, WAIT_MAX_MS as i32) as u32 } else { 0 };
         let bytes_min = limit(bytes_min).min(bytes_max);
-        Ok(Self { wait_ms, bytes_min, bytes_max, session, topics })
+        Ok(Self { wait_ms, bytes_min, bytes_max, session, topics, ids })
     }
 }
 
@@ -106,27 +124,47 @@ pub fn serve(
 
 async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
     if request.session != 0 {
-        return Response {
-            error: ResponseError::FetchSessionIdNotFound.code(),
-            topics: Vec::new(),
-        };
+        let error = ResponseError::FetchSessionIdNotFound.code();
+        return Response { error, topics: Vec::new(), ids: Vec::new() };
     }
 
-    let parts = ahead::answer_ahead(context, &mut request).await;
-    let mut answers = parts.into_iter().map(|Part { at, read }| {
-        // This follows the read, because a response that was read ahead drops its errors.
-        let slice = read.and_then(|(topic, slice)| {
-            context.handlers.redirect(&topic, at.partition, Use::Fetch).map(|()| slice)
-        });
-        let slice = slice.map_err(Refusal::for_partition);
-        let error = context.code(&slice);
-        let batches = slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1));
-        Partition { index: at.partition, error, batches }
-    });
+    if !request.ids.is_empty() {
+        let names = context.server.topic_cache.names_of(&request.ids).await;
+        for ((name, _), found) in request.topics.iter_mut().zip(names) {
+            *name = found.unwrap_or_default();
+        }
+    }
 
-    let topics = request.topics.into_iter();
-    let topics = topics.map(|(name, parts)| (name, answers.by_ref().take(parts.len()).collect()));
-    Response { error: 0, topics: topics.collect() }
+    let mut parts = ahead::answer_ahead(context, &mut request).await.into_iter();
+    let mut topics = Vec::new();
+    for (index, (name, positions)) in request.topics.into_iter().enumerate() {
+        let id = request.ids.get(index).copied();
+        let partitions =
+            parts.by_ref().take(positions.len()).map(|part| partition(context, part, id));
+        topics.push((name, partitions.collect()));
+    }
+    Response { error: 0, topics, ids: request.ids }
+}
+
+/// The answer for one partition. `id` is that of its topic, if the request has named it so.
+fn partition(context: &Context, Part { at, read }: Part, id: Option<u128>) -> Partition {
+    let unknown_id = || Refusal::new(ResponseError::UnknownTopicId, "no topic has this id");
+    let slice = match read.map_err(Refusal::for_partition) {
+        // The topic was created again while the request waited.
+        Ok((topic, _)) if id.is_some_and(|id| id != topic.id) => Err(unknown_id()),
+        // This follows the read, because a response that was read ahead drops its errors.
+        Ok((topic, slice)) => {
+            context.handlers.redirect(&topic, at.partition, Use::Fetch).map(|()| slice)
+        }
+        Err(refusal) if id.is_some() && refusal.code == ResponseError::UnknownTopicOrPartition => {
+            Err(unknown_id())
+        }
+        Err(refusal) => Err(refusal),
+    };
+
+    let error = context.code(&slice);
+    let batches = slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1));
+    Partition { index: at.partition, error, batches }
 }
 
 /// Each partition of a request with its record batches.
@@ -174,7 +212,7 @@ async fn gather_within_budget(context: &Context, request: &mut Fetch) -> (Vec<Pa
         *at = part.at;
     }
     let bytes_max = request.bytes_max.min(bytes as u32);
-    let again = Fetch { wait_ms: REPEATED_WAIT_MS, bytes_min: 1, bytes_max, session: 0, topics };
+    let again = Fetch::continuing(topics, REPEATED_WAIT_MS, bytes_max);
 
     let repeating = async {
         let reservation = Purpose::ProxyWork.reserve_response(needed).await;

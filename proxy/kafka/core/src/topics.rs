@@ -4,10 +4,13 @@ pub mod capabilities;
 pub mod names;
 pub mod table;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kafka_protocol::error::ResponseError;
+use parking_lot::Mutex;
 use remoting::cache::{Cache, Fetch, Rules};
 use tracing::{debug, warn};
 
@@ -21,6 +24,9 @@ const CACHE_RULES: Rules =
 pub trait TopicSource: std::fmt::Debug + Send + Sync {
     /// Returns `None` if the topic does not exist, or if Kafka's clients cannot use it.
     fn look_up<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Topic>, Refusal>>;
+
+    /// The Kafka names of the topics that have a record, by their ids.
+    fn names(&self) -> BoxFuture<'_, HashMap<u128, String>>;
 
     /// Raises the [lead](Topic::lead_ms) in the record of a topic.
     fn raise_lead<'a>(
@@ -36,11 +42,13 @@ pub struct TopicCache {
     /// The keys are Kafka names. A missing topic is a value, so that it replaces a deleted one at
     /// once.
     cache: Arc<Cache<Option<Arc<Topic>>>>,
+    /// The last result of [`TopicSource::names`]. An id never gets another name.
+    names: Mutex<Arc<HashMap<u128, String>>>,
 }
 
 impl TopicCache {
     pub(crate) fn new(source: Arc<dyn TopicSource>) -> Self {
-        Self { source, cache: Cache::new(CACHE_RULES) }
+        Self { source, cache: Cache::new(CACHE_RULES), names: Mutex::default() }
     }
 
     pub async fn get(&self, name: &str) -> Result<Arc<Topic>, Refusal> {
@@ -61,6 +69,31 @@ impl TopicCache {
             self.doubt(name);
             Refusal::unknown_topic(name)
         })
+    }
+
+    /// The Kafka name for each id, or `None` if no topic has that id now.
+    pub(crate) async fn names_of(&self, ids: &[u128]) -> Vec<Option<String>> {
+        let mut known = self.names.lock().clone();
+        if !ids.iter().all(|id| known.contains_key(id)) {
+            known = Arc::new(self.source.names().await);
+            *self.names.lock() = known.clone();
+        }
+
+        let known = &known;
+        let current = |id: u128| async move {
+            let name = known.get(&id)?;
+            // The cache may still have an earlier topic with this name.
+            for _ in 0..2 {
+                match self.get(name).await {
+                    Ok(topic) if topic.id != id => self.doubt(name),
+                    Err(refusal) if refusal.code == ResponseError::UnknownTopicOrPartition => break,
+                    // The caller meets any other error again.
+                    _ => return Some(name.clone()),
+                }
+            }
+            None
+        };
+        futures_util::future::join_all(ids.iter().copied().map(current)).await
     }
 
     /// Records that a producer's timestamps are ahead. Producers must continue while the broker with

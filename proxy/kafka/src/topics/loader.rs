@@ -1,6 +1,6 @@
 //! Reads a topic from the nameservers and brokers, and keeps its stored record up to date.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use worker::{ConfigStore, PutError};
 
-pub(super) const KEY_PREFIX: &str = "topic/";
+const KEY_PREFIX: &str = "topic/";
 const DELETED_PREFIX: &str = "deleted/";
 /// How long the lookup of a known topic waits for the broker that has the records.
 const STORE_WAIT: Duration = Duration::from_secs(1);
@@ -41,6 +41,14 @@ pub(crate) struct Loader {
 impl TopicSource for Loader {
     fn look_up<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Topic>, Refusal>> {
         Box::pin(self.load(name))
+    }
+
+    fn names(&self) -> BoxFuture<'_, HashMap<u128, String>> {
+        Box::pin(async move {
+            // While that broker is down, no topic is created, so the local copy is enough.
+            let _ = tokio::time::timeout(STORE_WAIT, self.catch_up()).await;
+            self.names_by_id()
+        })
     }
 
     fn raise_lead<'a>(
@@ -70,6 +78,17 @@ impl TopicSource for Loader {
 }
 
 impl Loader {
+    /// The local copy of all records.
+    pub(super) fn records(&self) -> Vec<TopicRecord> {
+        self.store.under(KEY_PREFIX).iter().filter_map(|entry| entry.read().ok()).collect()
+    }
+
+    pub(super) fn names_by_id(&self) -> HashMap<u128, String> {
+        let entry =
+            |record: TopicRecord| Some((u128::from_str_radix(&record.id, 16).ok()?, record.name));
+        self.records().into_iter().filter_map(entry).collect()
+    }
+
     /// The local copy of a topic's record.
     pub(crate) fn record(&self, stored: &str) -> Option<TopicRecord> {
         self.record_with_revision(stored).0

@@ -79,7 +79,7 @@ fn prepare(context: &Arc<Context>, forecast: &Forecast) -> Option<Preparation> {
     let reservation = Purpose::ReadAhead.try_reserve(sum.min(bytes_max) as usize)?;
 
     let topics = places.iter().map(|(name, at)| (name.clone(), vec![*at])).collect();
-    let mut request = Fetch { wait_ms: 0, bytes_min: 1, bytes_max, session: 0, topics };
+    let mut request = Fetch::continuing(topics, 0, bytes_max);
     let context = context.clone();
     let (claim, claimed) = oneshot::channel();
     let task = tokio::spawn(async move {

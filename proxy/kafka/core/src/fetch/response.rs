@@ -10,6 +10,8 @@ use crate::reads::Slice;
 pub(crate) struct Response {
     pub(super) error: i16,
     pub(super) topics: ByTopic<Partition>,
+    /// The ids that take the place of the names of the topics, if the request had them.
+    pub(super) ids: Vec<u128>,
 }
 
 pub(super) struct Partition {
@@ -46,9 +48,13 @@ impl Encode for Response {
         }
 
         put_length(out, self.topics.len(), 4);
-        for (name, partitions) in self.topics {
-            put_length(out, name.len(), 2);
-            out.put_slice(name.as_bytes());
+        for (index, (name, partitions)) in self.topics.into_iter().enumerate() {
+            if let Some(id) = self.ids.get(index) {
+                out.put_u128(*id);
+            } else {
+                put_length(out, name.len(), 2);
+                out.put_slice(name.as_bytes());
+            }
             put_length(out, partitions.len(), 4);
             for Partition { index, error, batches } in partitions {
                 out.put_i32(index);
