@@ -68,6 +68,21 @@ fn without_access_control_security_is_disabled() {
 }
 
 #[test]
+fn a_topic_whose_description_is_denied_cannot_be_deleted() {
+    let (_site, mut root, mut ann) = start();
+    for topic in ["hidden", "other"] {
+        retry(|| root.create(topic, 1, &[]));
+    }
+    let acls = ["ann Deny Describe Topic:hidden", "ann Allow All Topic:*"];
+    assert!(root.create_acls(&acls).iter().all(Result::is_ok));
+
+    wait_until("the permission", || ann.delete("other").is_ok());
+    assert_eq!(ann.delete("hidden"), Err(TopicAuthorizationFailed));
+    let of_certificate = root.create_acls(&["CN=ann Allow All Topic:*"]).remove(0);
+    assert_refused(of_certificate, InvalidRequest, "common name");
+}
+
+#[test]
 fn a_listing_needs_the_permission_to_read_policies() {
     let (site, mut root, mut ann) = start();
     let mut assert_lists = |commands: &[&str], acls: &[&str], expected: bool| {

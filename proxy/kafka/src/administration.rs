@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use auth::{Action, Kind};
+use auth::{Action, Kind, Operation};
 use kafka_core::context::{ByTopic, Decode, by_topic};
 use kafka_core::error::{Refusal, message, text};
 use kafka_core::topics::{Topic, names};
@@ -144,7 +144,7 @@ pub(crate) async fn delete_topics(
     let mut response = DeleteTopicsResponse::default();
     for wanted in request.0 {
         let topic = match &wanted {
-            Ok(name) => changeable(context, name, &[Action::Delete]).await,
+            Ok(name) => deletable(context, name).await,
             Err(id) => deletable_by_id(context, &names, *id).await,
         };
         let deleted = match &topic {
@@ -165,6 +165,13 @@ pub(crate) async fn delete_topics(
     response
 }
 
+/// As in Kafka, a denial of `Describe` also protects a topic from its deletion.
+async fn deletable(context: &Context, name: &str) -> Result<Arc<Topic>, Refusal> {
+    let topic = changeable(context, name, &[Action::Delete]).await?;
+    let visible = [Action::Delete, Action::Kafka(Operation::Describe)];
+    context.authorize(Kind::Topic, &topic.name, &visible).await.map(|()| topic)
+}
+
 async fn deletable_by_id(
     context: &Context,
     names: &Result<HashMap<u128, String>, Refusal>,
@@ -172,7 +179,7 @@ async fn deletable_by_id(
 ) -> Result<Arc<Topic>, Refusal> {
     let unknown = || Refusal::new(ResponseError::UnknownTopicId, "no topic has this id");
     let name = names.as_ref().map_err(Refusal::clone)?.get(&id).ok_or_else(unknown)?;
-    match changeable(context, name, &[Action::Delete]).await {
+    match deletable(context, name).await {
         Ok(topic) if topic.id == id => Ok(topic),
         Ok(_) => Err(unknown()),
         Err(refusal) if refusal.code == ResponseError::UnknownTopicOrPartition => Err(unknown()),

@@ -27,6 +27,10 @@ pub(super) fn user(binding: &Binding) -> Result<&str, Refusal> {
             "`User:*` is not supported, because each policy belongs to one user; add the ACL for \
              each user, or give the users a role with `ferromq user role`",
         )),
+        Some(name) if name.contains('=') => Err(invalid(
+            "the user of a client certificate is named after its common name alone; write \
+             `User:shop` for the subject `CN=shop,O=example`",
+        )),
         Some(name) if (1..=auth::NAME_BYTES_MAX).contains(&name.len()) => Ok(name),
         _ => Err(invalid(format!(
             "the principal must be User:NAME, with a name of 1 to {} bytes; use \
