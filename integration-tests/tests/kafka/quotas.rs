@@ -3,13 +3,18 @@
 use std::time::Duration;
 
 use integration_tests::cluster::wait_until;
-use kafka_protocol::error::ResponseError::PolicyViolation;
+use kafka_protocol::error::ResponseError::{
+    ClusterAuthorizationFailed, InvalidRequest, PolicyViolation, ResourceNotFound,
+};
+use kafka_protocol::messages::*;
 use remoting::clock;
 use serde_json::json;
 
 use crate::access::{secured, signed_in};
 use crate::brokers::{master, masters};
-use crate::client::{Client, decode, fetch_request, final_answer, plain, record, retry};
+use crate::client::{
+    Answer, Client, answer, decode, fetch_request, final_answer, plain, record, retry, text,
+};
 use crate::commands::commit;
 use crate::http::Api;
 use crate::setup::Site;
@@ -133,4 +138,113 @@ fn a_team_sees_only_its_quotas_and_changes_none() {
     let names = rows.as_array().unwrap().iter().map(|row| row["name"].as_str().unwrap());
     assert_eq!(Vec::from_iter(names), ["Team:ads", "Topic:ads-a", "User:*"]);
     ann.fails("cluster quota delete Team:ads --yes", "", &["permission"]);
+}
+
+/// Sets a key of one entity, or removes it.
+fn alter(
+    client: &mut Client,
+    entity: (&str, Option<&str>),
+    key: &str,
+    value: Option<f64>,
+) -> Answer<()> {
+    use alter_client_quotas_request::{EntityData, EntryData, OpData};
+    let part = EntityData::default().with_entity_type(text(entity.0));
+    let change = OpData::default().with_key(text(key)).with_remove(value.is_none());
+    let entry = EntryData::default()
+        .with_entity(vec![part.with_entity_name(entity.1.map(text))])
+        .with_ops(vec![change.with_value(value.unwrap_or(0.0))]);
+    let response = client.ask(1, &AlterClientQuotasRequest::default().with_entries(vec![entry]));
+    answer(response.entries[0].error_code, ())
+}
+
+/// The quotas that one component matches, as `USER=RATE`.
+fn described(
+    client: &mut Client,
+    kind: &str,
+    matching: i8,
+    name: Option<&str>,
+) -> Answer<Vec<String>> {
+    let component = describe_client_quotas_request::ComponentData::default()
+        .with_entity_type(text(kind))
+        .with_match_type(matching)
+        .with_match(name.map(text));
+    let response =
+        client.ask(1, &DescribeClientQuotasRequest::default().with_components(vec![component]));
+    let show = |entry: describe_client_quotas_response::EntryData| {
+        assert_eq!(entry.values[0].key.as_str(), RATE);
+        format!(
+            "{}={}",
+            entry.entity[0].entity_name.as_deref().unwrap_or("default"),
+            entry.values[0].value
+        )
+    };
+    answer(response.error_code, response.entries.into_iter().flatten().map(show).collect())
+}
+
+const RATE: &str = "producer_byte_rate";
+
+#[test]
+fn kafkas_requests_change_the_rate_of_a_user_and_keep_its_other_limits() {
+    let site = secured(&[]);
+    site.shell.ok("user create shop", "secret");
+    site.shell.ok("cluster quota create User:shop --messages 7", "");
+    site.shell.ok("cluster quota create User:app-* --bytes 1KiB", "");
+    let root = &mut signed_in(&site, "root");
+    let shop = ("user", Some("shop"));
+    let limits = |name: &str| {
+        let quotas = site.shell.json("cluster quota list");
+        let rows = quotas.as_array().unwrap().iter().filter(|row| row["name"] == name);
+        Vec::from_iter(rows.map(|row| format!("{} {}", row["limit"].as_str().unwrap(), row["max"])))
+    };
+
+    for version in [0, 1] {
+        root.version = version;
+        alter(root, shop, RATE, Some(1024.0)).unwrap();
+        alter(root, ("user", None), RATE, Some(2048.0)).unwrap();
+        assert_eq!(limits("User:shop"), ["messages 7", "bytes 1024"]);
+        assert_eq!(described(root, "user", 0, Some("shop")).unwrap(), ["shop=1024"]);
+        assert_eq!(described(root, "user", 1, None).unwrap(), ["default=2048"]);
+        assert_eq!(described(root, "user", 2, None).unwrap(), ["default=2048", "shop=1024"]);
+        assert_eq!(described(root, "client-id", 2, None).unwrap(), [""; 0]);
+
+        for entity in [shop, ("user", None), ("user", Some("absent"))] {
+            alter(root, entity, RATE, None).unwrap();
+        }
+        assert_eq!([limits("User:shop"), limits("User:*")].concat(), ["messages 7"]);
+    }
+
+    for (entity, key, value) in [
+        (("client-id", Some("shop")), RATE, 1.0),
+        (("user", Some("sh*")), RATE, 1.0),
+        (("user", Some("a b")), RATE, 1.0),
+        (shop, "consumer_byte_rate", 1.0),
+        (shop, RATE, 0.5),
+        (shop, RATE, f64::NAN),
+    ] {
+        assert_eq!(alter(root, entity, key, Some(value)), Err(InvalidRequest), "{entity:?} {key}");
+    }
+
+    let own = &mut signed_in(&site, "shop");
+    assert_eq!(alter(own, shop, RATE, Some(1e9)), Err(ClusterAuthorizationFailed));
+    assert_eq!(described(own, "user", 2, None), Err(ClusterAuthorizationFailed));
+}
+
+#[test]
+fn every_user_has_scram_credentials() {
+    let site = secured(&[]);
+    site.shell.ok("user create shop", "secret");
+    let list = |caller: &str, names: &[&str]| {
+        let user = describe_user_scram_credentials_request::UserName::default();
+        let users = names.iter().map(|name| user.clone().with_name(text(name))).collect();
+        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users));
+        let response = signed_in(&site, caller).call(0, &request);
+        let results = response.results.iter().map(|result| {
+            answer(result.error_code, format!("{} {}", result.user, result.credential_infos.len()))
+        });
+        answer(response.error_code, Vec::from_iter(results))
+    };
+
+    assert_eq!(list("root", &[]).unwrap(), [Ok("root 2".to_owned()), Ok("shop 2".to_owned())]);
+    assert_eq!(list("root", &["absent"]).unwrap(), [Err(ResourceNotFound)]);
+    assert_eq!(list("shop", &[]), Err(ClusterAuthorizationFailed));
 }

@@ -176,6 +176,7 @@ fn is_administrative(key: ApiKey) -> bool {
             | ApiKey::DeleteRecords
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs
+            | ApiKey::AlterClientQuotas
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls
             | ApiKey::DeleteGroups
