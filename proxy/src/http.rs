@@ -118,6 +118,10 @@ impl Routes {
         Ok(Self { proxy: proxy.clone(), probes: proxy.health.routes(), api })
     }
 
+    pub(crate) fn tokens(&self) -> Option<api::Tokens> {
+        self.api.tokens()
+    }
+
     /// The routes of a client port that listens on `listener`.
     pub(crate) fn for_clients(&self, listener: SocketAddr) -> ClientRoutes {
         let port = ClientPort {

@@ -8,6 +8,7 @@ use auth::quota::Sender;
 use backend::append::CopyEntry;
 use backend::{Failed, refused};
 use futures_util::future::BoxFuture;
+use kafka::Refusal;
 use protocol::kafka::is_tombstone;
 use protocol::reply::ReplyCode;
 use registry_api::{Rejection, Subjects};
@@ -15,7 +16,12 @@ use registry_api::{Rejection, Subjects};
 use crate::config::Listener;
 use crate::proxy::Proxy;
 
-pub(crate) fn server(proxy: &Arc<Proxy>, cluster: &str, admin: Admin) -> Arc<kafka::Server> {
+pub(crate) fn server(
+    proxy: &Arc<Proxy>,
+    cluster: &str,
+    admin: Admin,
+    tokens: Option<api::Tokens>,
+) -> Arc<kafka::Server> {
     let config = &proxy.config;
     let advertised = |(index, it): (usize, &Listener)| {
         let address = it.advertise.as_ref().or(config.kafka_advertise.as_ref())?;
@@ -29,7 +35,7 @@ pub(crate) fn server(proxy: &Arc<Proxy>, cluster: &str, admin: Admin) -> Arc<kaf
         is_in_broker: false,
         changes: proxy.changes.clone(),
     };
-    let host = Arc::new(Host { subjects: proxy.subjects.clone(), process: proxy.clone() });
+    let host = Arc::new(Host { subjects: proxy.subjects.clone(), tokens, process: proxy.clone() });
     kafka::Server::new(config, host, proxy.gateway.backend.clone(), admin)
 }
 
@@ -48,6 +54,8 @@ pub(crate) trait Process: std::fmt::Debug + Send + Sync {
 pub(crate) struct Host {
     /// `None` if the process checks no schemas.
     pub(crate) subjects: Option<Arc<Subjects>>,
+    /// `None` without single sign-on, which a broker never has.
+    pub(crate) tokens: Option<api::Tokens>,
     pub(crate) process: Arc<dyn Process>,
 }
 
@@ -90,6 +98,30 @@ impl kafka::Host for Host {
 
     fn count_unsigned(&self, source: IpAddr, request: &str) {
         self.process.count_unsigned(source, request);
+    }
+
+    fn accepts_tokens(&self) -> bool {
+        self.tokens.is_some()
+    }
+
+    fn sign_in<'a>(
+        &'a self,
+        token: &'a str,
+        source: IpAddr,
+        is_renewal: bool,
+    ) -> BoxFuture<'a, Result<(auth::Credentials, i64), Refusal>> {
+        Box::pin(async move {
+            let tokens = self.tokens.as_ref();
+            let tokens =
+                tokens.ok_or_else(|| Refusal::unauthenticated("there is no single sign-on"))?;
+            let purpose = if is_renewal { "kafkaRenewal" } else { "kafka" };
+            tokens.sign_in(token, source, purpose).await.map_err(|error| {
+                match error.status.is_client_error() {
+                    true => Refusal::unauthenticated(error.message),
+                    false => Refusal::unavailable(error.message),
+                }
+            })
+        })
     }
 }
 

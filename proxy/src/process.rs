@@ -172,14 +172,15 @@ fn serve(
     let servers = cluster.context.admin.as_ref().ok().map(|it| Directory::shared(it.cluster()));
     let proxy = proxy_of(config, gateway.clone(), remote, cluster.members.as_ref())?;
     let events = events_of(&proxy);
-    let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
-    let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
     let catalogs = Arc::new(Catalogs::new(
         &cluster.context,
         proxy.subjects.as_ref().zip(proxy.bridge.as_ref()),
     ));
     let members = cluster.members.clone();
+    let context = cluster.context.clone();
     let routes = Routes::new(&proxy, cluster, events.as_ref(), &catalogs)?;
+    let kafka = kafka_of(&proxy, &context, routes.tokens(), &mut serving);
+    let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
     let mut addresses = Vec::new();
     let mut urls = Vec::new();
     for (index, listener) in proxy.config.listeners.iter().enumerate() {
@@ -297,9 +298,11 @@ fn bridge_of(
 fn kafka_of(
     proxy: &Arc<Proxy>,
     context: &api::Context,
+    tokens: Option<api::Tokens>,
     serving: &mut JoinSet<()>,
 ) -> Option<Arc<kafka::Server>> {
-    let server = kafka_host::server(proxy, &context.cluster, context.admin.as_ref().ok()?.clone());
+    let admin = context.admin.as_ref().ok()?.clone();
+    let server = kafka_host::server(proxy, &context.cluster, admin, tokens);
     serving.spawn(server.clone().run(proxy.gateway.ending.clone()));
     Some(server)
 }

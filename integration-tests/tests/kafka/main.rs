@@ -30,6 +30,7 @@ mod limits;
 mod log_dirs;
 mod mixed_queues;
 mod moving;
+mod oauth;
 mod pipelining;
 mod producer_states;
 mod quotas;

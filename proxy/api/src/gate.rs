@@ -173,7 +173,7 @@ impl Gate {
         let lifetime_ms = self.provider()?.settings.session_ms;
         let mut issued = Err(Wrong::Missing);
         let mut visit = |access: &Access| {
-            let expires_ms = clock::now_ms() + lifetime_ms;
+            let expires_ms = person.until_ms.min(clock::now_ms() + lifetime_ms);
             let keys = access.issue_marked(&person.name, &person.groups, expires_ms, person.marks);
             issued = keys.and_then(|keys| {
                 let principal = access.log_in(&keys.access_key, &keys.secret)?;

@@ -27,6 +27,7 @@ mod serve;
 mod sign_in;
 mod single_sign_on;
 mod table;
+mod tokens;
 pub mod version;
 
 pub use answer::{Answer, Deleted, Download, Ending, Json, Lines, NoContent};
@@ -52,3 +53,4 @@ pub use resource::{Plan, Resource, apply_route};
 pub use route::{Effect, Route};
 pub use serve::Service;
 pub use table::{Routes, Table};
+pub use tokens::Tokens;

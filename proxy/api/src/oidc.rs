@@ -6,4 +6,4 @@ mod token;
 
 pub(crate) use provider::{DeviceSignIn, Provider, new_verifier};
 pub use settings::{InvalidSetting, KEYS, Settings};
-pub(crate) use token::{Person, Token};
+pub(crate) use token::{LEEWAY_MS, Person, Token};

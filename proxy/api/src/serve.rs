@@ -96,6 +96,11 @@ impl Service {
         Self { annotate: Some(annotate), ..self }
     }
 
+    /// Returns `None` without single sign-on.
+    pub fn tokens(&self) -> Option<crate::tokens::Tokens> {
+        self.gate.provider().is_ok().then(|| crate::tokens::Tokens(self.gate.clone()))
+    }
+
     /// The routes for one kind of port.
     pub fn router(&self, port: Port) -> Router {
         let sign_in = (port != Port::Metrics).then(|| sign_in_routes(&self.gate, port));

@@ -147,7 +147,7 @@ async fn credentials(state: Arc<State>, call: Call) -> Result<Json<TemporaryCred
 }
 
 /// Issues the keys, and writes the result to the audit log.
-async fn admit(
+pub(crate) async fn admit(
     gate: &Gate,
     person: Result<Person>,
     source: IpAddr,

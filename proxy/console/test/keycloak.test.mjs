@@ -1,7 +1,7 @@
-// Runs the manual's recipe for Keycloak against a real Keycloak.
+// Runs the manual's recipes for Keycloak against a real Keycloak.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
@@ -12,7 +12,7 @@ const path = (name) => fileURLToPath(new URL(`../../../${name}`, import.meta.url
 const run = promisify(execFile);
 const PASSWORD = "a-password-1";
 
-await run(path("integration-tests/connectors/install"), ["keycloak"]);
+await run(path("integration-tests/connectors/install"), ["keycloak", "kafka_clients"]);
 const home = newFolder();
 const java = `-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Duser.home=${home}`;
 const env = {
@@ -112,4 +112,40 @@ test("ferromq context login gets keys", async (t) => {
   await tab.control("Yes").click();
   await login.line(/(signed in as sso:ann@example.com .* roles: admin)/);
   await ann.cli(["topic", "create", "by-login"]);
+});
+
+test("Kafka's clients sign in with tokens, and renew the sign-in on their connections", async () => {
+  const page = readFileSync(path("docs/operate/kafka-oauth.md"), "utf8");
+  const [create, naming, role, forJava, forLibrdkafka] = [...page.matchAll(/^( *)```\w+\n(.*?)```/gms)].map(
+    ([, indent, block]) =>
+      block
+        .replaceAll(new RegExp(`^${indent}`, "gm"), "")
+        .replaceAll("https://id.example.com", keycloak)
+        .replaceAll("SASL_SSL", "SASL_PLAINTEXT"),
+  );
+  const oidcNameClaim = naming.match(/"(.*)"/)[1];
+  const site = await startCluster({ auth: true, proxy: { ...proxy, oidcNameClaim, oidcSessionSeconds: 6 } });
+  const [, address] = site.output().match(/^ {2}proxy +(\S+)/m);
+
+  const target = path("integration-tests/connectors/target");
+  const saved = (name, block) => {
+    writeFileSync(`${home}/${name}`, block.replaceAll("orders", name));
+    return `${home}/${name}`;
+  };
+  const endpoint = `${proxy.oidcIssuer}/protocol/openid-connect/token`;
+  const programs = {
+    java: ["java", "-cp", `${target}/kafka/*`, "WithTokens.java", address, "java", saved("java", forJava)],
+    python: [`${target}/kafka-python/bin/python`, "with_tokens.py", address, "python", saved("python", forLibrdkafka)],
+    franz: [`${target}/kafka-go/clients`, address, "tokens", "franz", endpoint, "ORDERS_SECRET"],
+  };
+
+  for (const [name, [program, ...words]] of Object.entries(programs)) {
+    await shell(create.replaceAll("orders", name));
+    await site.shell(role.replaceAll("orders", name));
+    await site.cli(["topic", "create", name]);
+
+    const cwd = path("integration-tests/connectors/kafka-clients");
+    assert.equal((await run(program, words, { cwd, timeout: 120_000 })).stdout, "ok\n");
+    assert.match(site.output(), new RegExp(`sso:${name}.*kafkaRenewal`));
+  }
 });

@@ -45,6 +45,7 @@ use remoting::process::Shutdown;
 
 pub use connection::{Peer, serve};
 pub use kafka_core::METRICS;
+pub use kafka_core::error::Refusal;
 pub use kafka_core::server::{Config, Host};
 pub use retirement::Retirement;
 pub use server::Server;

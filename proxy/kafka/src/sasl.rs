@@ -1,4 +1,5 @@
-//! SaslHandshake and SaslAuthenticate: PLAIN and SCRAM (RFC 5802), with the users of the cluster.
+//! SaslHandshake and SaslAuthenticate: PLAIN and SCRAM (RFC 5802) with the users of the cluster, and
+//! OAUTHBEARER (RFC 7628) with its single sign-on.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use kafka_wire::Reader;
 use kafka_wire::sasl::{self, Mechanism};
+use remoting::clock;
 use tracing::warn;
 
 use crate::context::Context;
@@ -20,6 +22,9 @@ use crate::scram_keys::SCRAM_ROUNDS;
 
 /// Slows down the guessing of passwords.
 const FAILURE_DELAY: Duration = Duration::from_millis(100);
+const OAUTHBEARER: &str = "OAUTHBEARER";
+/// A token is accepted for a while after its expiry. The lifetime 0 would mean that it never expires.
+const LIFETIME_MS_MIN: i64 = 1000;
 
 pub(crate) struct Handshake(String);
 
@@ -41,21 +46,29 @@ pub(crate) async fn handshake(context: &Context, request: Handshake) -> SaslHand
     // With SCRAM, the server must prove that it knows the password, which needs users.
     let has_users = context.server.backend.asks() != Asks::Nothing;
     let offered: &[Mechanism] = if has_users { &Mechanism::ALL } else { &[Mechanism::Plain] };
+    let of_tokens = context.server.host.accepts_tokens().then_some(OAUTHBEARER);
+    let wanted = request.0.as_str();
+
     let mut login = context.session.login.lock();
-    let chosen =
-        match (&login.stage, offered.iter().find(|mechanism| mechanism.name() == request.0)) {
-            (Stage::Start, Some(mechanism)) => Ok(*mechanism),
-            (Stage::Start, None) => {
-                Err(Refusal::new(ResponseError::UnsupportedSaslMechanism, "unknown SASL mechanism"))
-            }
-            _ => Err(out_of_order()),
-        };
+    let chosen = match (&login.stage, offered.iter().find(|mechanism| mechanism.name() == wanted)) {
+        (Stage::Start, Some(mechanism)) => Ok(Stage::Chosen(*mechanism)),
+        (Stage::Start, None) if of_tokens == Some(wanted) => Ok(Stage::AwaitsToken),
+        (Stage::Start, None) => {
+            Err(Refusal::new(ResponseError::UnsupportedSaslMechanism, "unknown SASL mechanism"))
+        }
+        (Stage::Complete, _) if login.renew_by_ms.is_some() && wanted == OAUTHBEARER => {
+            Ok(Stage::AwaitsToken)
+        }
+        _ => Err(out_of_order()),
+    };
 
     let code = context.code(&chosen);
-    login.stage = chosen.map_or(Stage::Failed, Stage::Chosen);
+    login.stage = chosen.unwrap_or(Stage::Failed);
     login.is_bare = context.version == 0;
-    let names = offered.iter().map(|mechanism| text(mechanism.name())).collect();
-    SaslHandshakeResponse::default().with_error_code(code).with_mechanisms(names)
+    let names = offered.iter().map(|mechanism| mechanism.name()).chain(of_tokens);
+    SaslHandshakeResponse::default()
+        .with_error_code(code)
+        .with_mechanisms(names.map(text).collect())
 }
 
 pub(crate) async fn authenticate(context: &Context, token: Token) -> SaslAuthenticateResponse {
@@ -64,7 +77,11 @@ pub(crate) async fn authenticate(context: &Context, token: Token) -> SaslAuthent
         // Clients take any error here as final, but they connect again after a lost connection.
         context.omit_response();
     }
+
+    let renew_by_ms = context.session.login.lock().renew_by_ms.filter(|_| answer.is_ok());
+    let lifetime_ms = renew_by_ms.map(|at_ms| (at_ms - clock::now_ms()).max(LIFETIME_MS_MIN));
     SaslAuthenticateResponse::default()
+        .with_session_lifetime_ms(lifetime_ms.filter(|_| context.version >= 1).unwrap_or(0))
         .with_error_code(context.code(&answer))
         .with_error_message(message(&answer))
         .with_auth_bytes(answer.unwrap_or_default().into())
@@ -84,6 +101,7 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
             return Ok(answer);
         }
         Stage::Challenged(state) => verify(context, &state, token).await,
+        Stage::AwaitsToken => bearer(context, token).await.map(|keys| (Some(keys), String::new())),
         _ => Err(out_of_order()),
     };
 
@@ -102,6 +120,7 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
         login.stage = Stage::Complete;
         login.is_bare = false;
         login.credentials = credentials;
+        login.begun_ms = None;
     }
     // This begins the session. If it fails, so does the next request.
     let _ = kafka_core::login::verify(&context.server.backend, &context.session).await;
@@ -125,6 +144,40 @@ async fn plain(context: &Context, token: &str) -> Result<Option<Credentials>, Re
         Ok(_) => Err(wrong(user)),
         Err(failed) => Err(failed.into()),
     }
+}
+
+/// Returns temporary keys. A connection that renews its token keeps its user.
+async fn bearer(context: &Context, message: &str) -> Result<Credentials, Refusal> {
+    let (acting_as, token) = bearer_token(message).ok_or_else(malformed)?;
+    let user_of = |keys: &Credentials| auth::temporary::person(&keys.access_key);
+    let before = {
+        let login = context.session.login.lock();
+        login.credentials.as_ref().filter(|_| login.renew_by_ms.is_some()).and_then(user_of)
+    };
+
+    let host = &context.server.host;
+    let (keys, renew_by_ms) = host.sign_in(token, context.remote.ip(), before.is_some()).await?;
+    let user = user_of(&keys).unwrap_or_default();
+    let name = user.strip_prefix(auth::temporary::PERSON_PREFIX).unwrap_or_default();
+    if before.is_some_and(|before| before != user) || !["", name, &user].contains(&acting_as) {
+        let message =
+            format!("the token is that of `{user}`, and the connection is for another user");
+        return Err(Refusal::unauthenticated(message));
+    }
+
+    context.session.login.lock().renew_by_ms = Some(renew_by_ms);
+    Ok(keys)
+}
+
+/// The user that a client wants to act as, which may be empty, and its token.
+fn bearer_token(message: &str) -> Option<(&str, &str)> {
+    let mut parts = message.split('\x01');
+    let header = parts.next()?.strip_prefix(['n', 'y'])?.strip_prefix(',')?.strip_suffix(',')?;
+    let acting_as = if header.is_empty() { header } else { header.strip_prefix("a=")? };
+
+    // The other pairs are extensions.
+    let (scheme, token) = parts.find_map(|pair| pair.strip_prefix("auth="))?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some((acting_as, token.trim()))
 }
 
 fn challenge(context: &Context, mechanism: Mechanism, token: &str) -> Option<(Challenge, String)> {
@@ -173,13 +226,16 @@ fn field<'a>(message: &'a str, prefix: &str) -> Option<&'a str> {
 
 fn wrong(user: &str) -> Refusal {
     let message = format!("the user `{user:.100}` is unknown or disabled, or has another password");
-    Refusal::new(ResponseError::SaslAuthenticationFailed, message)
+    Refusal::unauthenticated(message)
 }
 
 fn malformed() -> Refusal {
-    Refusal::new(ResponseError::SaslAuthenticationFailed, "the SASL message is malformed")
+    Refusal::unauthenticated("the SASL message is malformed")
 }
 
 fn out_of_order() -> Refusal {
-    Refusal::new(ResponseError::IllegalSaslState, "a connection has exactly one SASL handshake")
+    Refusal::new(
+        ResponseError::IllegalSaslState,
+        "only a connection with a token can repeat its SASL handshake",
+    )
 }

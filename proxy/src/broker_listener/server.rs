@@ -112,7 +112,11 @@ impl Running {
                 is_in_broker: true,
                 changes: changes.clone(),
             },
-            Arc::new(Host { subjects: Some(subjects), process: Arc::new(OfBroker(role)) }),
+            Arc::new(Host {
+                subjects: Some(subjects),
+                tokens: None,
+                process: Arc::new(OfBroker(role)),
+            }),
             backend.clone(),
             admin,
         );

@@ -16,6 +16,12 @@ func main() {
 		return
 	}
 
+	if os.Args[2] == "tokens" {
+		withTokens(os.Args[1], os.Args[3], os.Args[4], os.Args[5])
+		fmt.Println("ok")
+		return
+	}
+
 	libraries := map[string]func(server, topic string){"franz": withFranz, "sarama": withSarama}
 	libraries[os.Args[2]](os.Args[1], os.Args[2])
 	fmt.Println("ok")

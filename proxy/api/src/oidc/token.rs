@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 /// Limit (Sign-in): Token of a single sign-on.
 const TOKEN_BYTES_MAX: usize = 32 * 1024;
 /// The tolerated difference between the clocks of the provider and the proxy.
-const LEEWAY_MS: i64 = 60_000;
+pub(crate) const LEEWAY_MS: i64 = 60_000;
 /// The claims that OpenID Connect and OAuth define as case-sensitive.
 const ID_CLAIMS: [&str; 3] = ["sub", "client_id", "azp"];
 
@@ -31,6 +31,8 @@ pub(crate) struct Person {
     pub(crate) name: String,
     pub(crate) groups: Vec<String>,
     pub(crate) marks: Marks,
+    /// Keys for the person end at this time at the latest.
+    pub(crate) until_ms: i64,
 }
 
 impl<'a> Token<'a> {
@@ -59,10 +61,18 @@ impl<'a> Token<'a> {
         name(&self.claims, settings).map(|(_, name)| name)
     }
 
+    /// The value of `exp`.
+    pub(crate) fn expires_ms(&self) -> Option<i64> {
+        self.time_ms("exp")
+    }
+
+    fn time_ms(&self, claim: &str) -> Option<i64> {
+        self.claims[claim].as_f64().map(|seconds| (seconds * 1000.0) as i64)
+    }
+
     /// Checks everything except the signature.
     pub(super) fn check(&self, issuer: &str, audience: &str, now_ms: i64) -> Result<()> {
         let Self { header, claims, .. } = self;
-        let time_ms = |name: &str| claims[name].as_f64().map(|seconds| (seconds * 1000.0) as i64);
         let reason = if !matches!(header["alg"].as_str(), Some("RS256" | "PS256" | "ES256")) {
             "its algorithm is not RS256, PS256 or ES256"
         } else if !header["crit"].is_null() {
@@ -71,9 +81,9 @@ impl<'a> Token<'a> {
             "its `iss` differs from oidcIssuer"
         } else if !texts(&claims["aud"]).any(|it| it == audience) {
             &format!("its `aud` does not include `{audience}`")
-        } else if time_ms("exp").is_none_or(|it| it <= now_ms - LEEWAY_MS) {
+        } else if self.expires_ms().is_none_or(|it| it <= now_ms - LEEWAY_MS) {
             "it has expired, or has no `exp`"
-        } else if time_ms("nbf").is_some_and(|it| it > now_ms + LEEWAY_MS) {
+        } else if self.time_ms("nbf").is_some_and(|it| it > now_ms + LEEWAY_MS) {
             "it is not valid yet; check the clocks"
         } else {
             return Ok(());
@@ -128,7 +138,12 @@ impl Person {
         let lacks_groups = groups.is_empty() && is_left_out(claims, &settings.groups_claim);
         // Next to `email`, an id that looks like an address is one: Okta's access tokens have the login as `sub`.
         let is_id = settings.name_claims.split(',').all(|name| ID_CLAIMS.contains(&name.trim()));
-        Ok(Self { name: name.to_owned(), groups, marks: Marks { is_id, lacks_groups } })
+        Ok(Self {
+            name: name.to_owned(),
+            groups,
+            marks: Marks { is_id, lacks_groups },
+            until_ms: i64::MAX,
+        })
     }
 
     /// Whether the claims include the groups and the preferred name.

@@ -25,6 +25,11 @@ impl Refusal {
         Self::new(ResponseError::LeaderNotAvailable, message)
     }
 
+    /// The final refusal of a client's credentials.
+    pub fn unauthenticated(message: impl ToString) -> Self {
+        Self::new(ResponseError::SaslAuthenticationFailed, message)
+    }
+
     pub fn unknown_topic(name: &str) -> Self {
         let message = format!("the topic `{name}` does not exist");
         Self::new(ResponseError::UnknownTopicOrPartition, message)

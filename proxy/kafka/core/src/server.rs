@@ -11,6 +11,7 @@ use remoting::audit::PendingChanges;
 use telemetry::Page;
 
 use crate::clients::Clients;
+use crate::error::Refusal;
 use crate::levels::Levels;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
@@ -41,6 +42,16 @@ pub trait Host: std::fmt::Debug + Send + Sync {
     fn sender(&self, user: &str) -> auth::quota::Sender;
     /// Counts a request that was served without authentication in the permissive mode.
     fn count_unsigned(&self, source: IpAddr, request: &str);
+    /// Whether [`Self::sign_in`] can succeed.
+    fn accepts_tokens(&self) -> bool;
+    /// Exchanges a token of the identity provider for temporary keys. Also returns the time by which
+    /// the client must present a new token.
+    fn sign_in<'a>(
+        &'a self,
+        token: &'a str,
+        source: IpAddr,
+        is_renewal: bool,
+    ) -> BoxFuture<'a, Result<(auth::Credentials, i64), Refusal>>;
 }
 
 #[derive(Debug)]

@@ -29,7 +29,9 @@ pub struct Login {
     /// expires.
     pub credentials: Option<Credentials>,
     /// The start of the user's session; see [`auth::sessions`].
-    pub(crate) begun_ms: Option<i64>,
+    pub begun_ms: Option<i64>,
+    /// Set after a sign-in with a token, which the client must repeat by this time.
+    pub renew_by_ms: Option<i64>,
 }
 
 /// The progress of the SASL exchange.
@@ -39,6 +41,8 @@ pub enum Stage {
     Start,
     Chosen(Mechanism),
     Challenged(Challenge),
+    /// The client has chosen OAUTHBEARER.
+    AwaitsToken,
     Complete,
     /// The connection closes after the response.
     Failed,
