@@ -363,7 +363,8 @@ fn url_of(config: &Config, address: &str) -> String {
 
 /// Reads `eventKeyFile` as a starting proxy does.
 pub fn check_event_key(config: &Config) -> anyhow::Result<()> {
-    Vault::new(config.event_key_file.as_deref().filter(|_| config.event_bridge), None).map(drop)
+    Vault::new(config.event_key_file.as_deref().filter(|_| config.event_bridge), None)?;
+    Ok(())
 }
 
 /// Encrypted and plain connections; with a certificate of our own if none is given.

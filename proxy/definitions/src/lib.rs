@@ -23,5 +23,5 @@ pub use records::{ATTEMPTS_MAX, Records, Slot};
 pub use routes::routes;
 pub use shared::ConnectionError;
 pub use store::{Definitions, FormatSource, Observer, Snapshot, WRITE_ATTEMPTS_MAX, contended};
-pub use vault::{Vault, make_key};
+pub use vault::{KeyFileError, Vault, make_key};
 pub use worker::Versioned;

@@ -1,15 +1,16 @@
 //! The keys of a proxy, with which it seals the secrets of a record before it is stored, and opens them when it is read.
 //! Brokers never get the key of a file.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
-use auth::{Credentials, Key, KeyId, Seal};
+use auth::{Credentials, InvalidKeyFile, Key, KeyId, Seal};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use json::Exact;
 use machine::atomic_file::write_secret;
 use protocol::level::{Feature, Level};
+use protocol::text::NotText;
 
 use crate::secret_fields::{self, Stored};
 
@@ -31,6 +32,26 @@ pub(crate) struct SecretState {
     pub(crate) has_old_key: bool,
     /// A secret does not name its key.
     pub(crate) is_unnamed: bool,
+}
+
+/// The reason why a key file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyFileError {
+    /// The failure concerns the file of this setting.
+    #[error("`eventKeyFile`")]
+    Configured(#[source] Box<Self>),
+    #[error(
+        "cannot read {path}; create it once with `openssl rand -base64 32 > {path}` and copy it to every proxy"
+    )]
+    Unreadable { path: PathBuf, source: io::Error },
+    #[error("{path}")]
+    NotText { path: PathBuf, source: NotText },
+    #[error("{path}")]
+    Invalid { path: PathBuf, source: InvalidKeyFile },
+    #[error("cannot write {path}")]
+    Unwritable { path: PathBuf, source: io::Error },
+    #[error("cannot generate a random key")]
+    NoRandomness,
 }
 
 /// The reason why a record cannot be stored.
@@ -62,10 +83,10 @@ impl From<SealingError> for api::Error {
 
 impl Vault {
     /// Takes the keys of `file`, which is the setting `eventKeyFile`, and then those of the cluster credentials.
-    pub fn new(file: Option<&Path>, cluster: Option<&Credentials>) -> Result<Self> {
+    pub fn new(file: Option<&Path>, cluster: Option<&Credentials>) -> Result<Self, KeyFileError> {
         let mut vault = Self::default();
         if let Some(path) = file {
-            vault.add_file(path).context("`eventKeyFile`")?;
+            vault.add_file(path).map_err(|error| KeyFileError::Configured(Box::new(error)))?;
             vault.is_configured = true;
         }
 
@@ -76,7 +97,7 @@ impl Vault {
     }
 
     /// Adds the key of a proxy that shares its process with its only broker. It is created if there is no other key.
-    pub fn with_own_key(mut self, path: &Path) -> Result<Self> {
+    pub fn with_own_key(mut self, path: &Path) -> Result<Self, KeyFileError> {
         if self.keys.is_empty() {
             make_key(path)?;
         }
@@ -86,19 +107,18 @@ impl Vault {
         Ok(self)
     }
 
-    fn add_file(&mut self, path: &Path) -> Result<()> {
-        let shown = path.display();
-        let bytes = std::fs::read(path).with_context(|| {
-            format!(
-                "cannot read {shown}; create it once with `openssl rand -base64 32 > {shown}` and copy it to every proxy"
-            )
-        })?;
-        let text = protocol::text::decode(&bytes).with_context(|| shown.to_string())?;
+    fn add_file(&mut self, path: &Path) -> Result<(), KeyFileError> {
+        let unreadable = |source| KeyFileError::Unreadable { path: path.to_owned(), source };
+        let bytes = std::fs::read(path).map_err(unreadable)?;
+        let text = protocol::text::decode(&bytes)
+            .map_err(|source| KeyFileError::NotText { path: path.to_owned(), source })?;
+        let keys = Key::read_lines(&text)
+            .map_err(|source| KeyFileError::Invalid { path: path.to_owned(), source })?;
 
         if self.keys.is_empty() {
-            self.file = std::path::absolute(path)?.display().to_string();
+            self.file = std::path::absolute(path).map_err(unreadable)?.display().to_string();
         }
-        self.keys.extend(Key::read_lines(&text).with_context(|| shown.to_string())?);
+        self.keys.extend(keys);
         Ok(())
     }
 
@@ -207,13 +227,13 @@ impl Vault {
 }
 
 /// Creates a key file with a random key, unless the file already exists.
-pub fn make_key(path: &Path) -> Result<()> {
+pub fn make_key(path: &Path) -> Result<(), KeyFileError> {
     if path.exists() {
         return Ok(());
     }
-    let key = Seal::random_key().context("cannot generate a random key")?;
+    let key = Seal::random_key().ok_or(KeyFileError::NoRandomness)?;
     write_secret(path, format!("{}\n", BASE64.encode(key)).as_bytes())
-        .with_context(|| format!("cannot write {}", path.display()))
+        .map_err(|source| KeyFileError::Unwritable { path: path.to_owned(), source })
 }
 
 #[cfg(test)]
@@ -292,8 +312,9 @@ mod tests {
     fn level_one_seals_only_connections_and_webhooks_with_the_key_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("new/events.key");
+        let error = Vault::new(Some(&path), None).unwrap_err();
         assert!(
-            format!("{:#}", Vault::new(Some(&path), None).unwrap_err()).contains("openssl rand")
+            matches!(error, KeyFileError::Configured(cause) if matches!(*cause, KeyFileError::Unreadable { .. }))
         );
         let own = Vault::default().with_own_key(&path).unwrap();
         let configured = Vault::new(Some(&path), None).unwrap();
