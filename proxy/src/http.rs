@@ -84,9 +84,12 @@ fn apply_route(events: &Events, catalogs: &Arc<Catalogs>) -> Table {
     table.push(flow_api::resource(flows));
     table.push(mirror_api::resource(mirrors));
     table.push(catalog_api::resource(catalogs));
-    api::apply_route(table, definitions, |it, _| {
-        Box::pin(async move { it.require_current().await })
-    })
+    api::apply_route(
+        table,
+        definitions,
+        |it, _| Box::pin(async move { it.require_current().await }),
+        definitions::dependents::after,
+    )
 }
 
 impl Routes {

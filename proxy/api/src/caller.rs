@@ -9,6 +9,7 @@ use auth::{Access, Action, CopyCheck, Kind, Named, Permissions, Principal, Sight
 use remoting::http::StatusCode;
 
 use crate::error::{Error, Result};
+use crate::names::{Topics, Translations};
 use crate::owners::Neighbours;
 use crate::permission::{Need, READ, SUBSCRIBE};
 
@@ -23,6 +24,7 @@ pub struct Caller {
     /// The request comes from a console that may not make changes.
     pub(crate) is_read_only: bool,
     pub(crate) lineage: Option<Arc<dyn Lineage>>,
+    pub(crate) topics: Option<Arc<dyn Topics>>,
     pub(crate) neighbours: Neighbours,
 }
 
@@ -58,6 +60,7 @@ impl Caller {
             is_unsigned: false,
             is_read_only: false,
             lineage: None,
+            topics: None,
             neighbours: Neighbours::default(),
         }
     }
@@ -247,8 +250,16 @@ impl Caller {
         Err(Error::new(StatusCode::FORBIDDEN, message).code("readOnly"))
     }
 
+    /// Like [`Self::require_all`], for topics and groups that have the names that a request has written.
+    pub(crate) async fn require_written(&self, mut needs: Option<Vec<Need>>) -> Result<()> {
+        let mut names = Translations::default();
+        let written = needs.as_deref_mut().unwrap_or_default();
+        names.apply_to_needs(written, self.topics.as_deref()).await?;
+        self.require_all(needs.as_deref()).map_err(|error| names.restore(error))
+    }
+
     /// Requires all permissions in `needs`, or a super user if it is `None`.
-    pub(crate) fn require_all(&self, needs: Option<&[Need]>) -> Result<()> {
+    fn require_all(&self, needs: Option<&[Need]>) -> Result<()> {
         let Some(needs) = needs else { return self.require_super() };
         needs.iter().try_for_each(|(kind, name, any)| self.require(*kind, name, any))?;
         // Flows and buses read with the proxy's credentials, so their single messages are never checked.

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod answer;
+mod apply;
 mod attempts;
 mod body;
 mod call;
@@ -31,6 +32,7 @@ mod tokens;
 pub mod version;
 
 pub use answer::{Answer, Deleted, Download, Ending, Json, Lines, NoContent};
+pub use apply::apply_route;
 pub use auth::copies::Lineage;
 pub use auth::{Action, Kind};
 pub use body::check_fields;
@@ -41,7 +43,7 @@ pub use error::{Error, Result};
 pub use events::unknown;
 pub use gate::{Features, Gate, NoUsers, Port, Settings, Users};
 pub use json::{Exact, Raw};
-pub use manifest::{List, Manifest, only_lists};
+pub use manifest::{List, Manifest, entry_of, fields_of, only_lists, text_of};
 pub use names::Topics;
 pub use notices::Annotate;
 pub use origin::is_cross_origin;
@@ -49,7 +51,7 @@ pub use page::{Key, ListQuery, Missing, Page, Sort};
 pub use permission::{
     DELETE, GET, LIST, Need, PUBLISH, Permission, READ, SAVE, SUBSCRIBE, UPDATE, VIEW,
 };
-pub use resource::{Plan, Resource, apply_route};
+pub use resource::{Collection, Deletion, Needs, Plan, Resource, SaveReport};
 pub use route::{Effect, Route};
 pub use serve::Service;
 pub use table::{Routes, Table};

@@ -1,22 +1,30 @@
 //! Reads a manifest: a JSON object with one list for each kind of resource.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
+use api_types::apply::{CREATE_PAUSED, CreatePaused};
 use bytes::Bytes;
 use events::unknown::{self, UnknownField};
 use protocol::spelling::suggestion;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{self, DeserializeOwned, MapAccess};
-use serde::{Deserialize, Deserializer as _};
+use serde::{Deserializer as _, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::caller::Caller;
 use crate::error::{Error, Result};
 
 /// Maximum number of invalid entries that one error lists.
 const NAMED_MAX: usize = 5;
+/// Limit (HTTP API): Entries in one list of a manifest.
+const ENTRIES_MAX: usize = 200_000;
+/// Limit (HTTP API): Size of one entry of a manifest. It does not apply to a super user.
+const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+type Entries = BTreeMap<&'static str, Vec<Range<usize>>>;
 
 /// One list of a manifest.
 #[derive(Debug, Clone, Copy)]
@@ -64,21 +72,45 @@ impl List {
 pub struct Manifest {
     /// The whole JSON object.
     pub text: Bytes,
-    /// The user who applies the manifest.
-    pub author: Option<String>,
-    entries: BTreeMap<&'static str, Vec<Range<usize>>>,
+    pub caller: Caller,
+    /// The request allows changes of flows that discard their state.
+    pub reset_state: bool,
+    /// The same for their positions.
+    pub reset_positions: bool,
+    entries: Entries,
+    paused: Vec<CreatePaused>,
 }
 
 impl Manifest {
     /// An error names the invalid entries, because line numbers are useless if the client converted the file from
     /// YAML.
-    pub(crate) fn read(body: &Bytes, lists: &[List]) -> Result<Self> {
+    pub(crate) fn read(body: &Bytes, lists: &[List], caller: Caller) -> Result<Self> {
         let text = body.clone();
-        let entries = find_entries(&text, lists).map_err(|error| {
-            let names = unreadable_entries(&text, lists).map(|it| it + ": ").unwrap_or_default();
+        let unreadable = |error: serde_json::Error| {
+            let names = unreadable_entries(body, lists).map(|it| it + ": ").unwrap_or_default();
             Error::invalid(format!("{names}the request body is invalid: {error}"))
-        })?;
-        Ok(Self { text, author: None, entries })
+        };
+        let given = split(&text, lists).map_err(unreadable)?;
+        for (list, entries) in &given {
+            check_sizes(list.name, entries, &caller)?;
+        }
+        let entries = check_entries(&text, given).map_err(unreadable)?;
+
+        let mut manifest = Self {
+            text,
+            caller,
+            reset_state: false,
+            reset_positions: false,
+            entries,
+            paused: Vec::new(),
+        };
+        manifest.paused = manifest.read_paused()?;
+        Ok(manifest)
+    }
+
+    /// Whether the manifest has this list, even an empty one.
+    pub(crate) fn has(&self, list: &str) -> bool {
+        self.entries.contains_key(list)
     }
 
     /// The JSON text of each entry of a list.
@@ -90,15 +122,120 @@ impl Manifest {
     pub fn names(&self, list: &str) -> Vec<String> {
         self.entries(list).filter_map(name_of).collect()
     }
+
+    /// A JSON object with only this list. Its entries keep their lines, for the errors of a parser.
+    pub fn only(&self, list: &str) -> Vec<u8> {
+        let ranges = self.entries.get(list).map_or(&[][..], Vec::as_slice);
+        let start = ranges.first().map_or(0, |range| range.start);
+        let end = ranges.last().map_or(0, |range| range.end);
+
+        let mut text = Vec::from_iter(self.text[..start].iter().copied().filter(|it| *it == b'\n'));
+        text.extend(format!("{{\"{list}\":[").bytes());
+        text.extend_from_slice(&self.text[start..end]);
+        text.extend(b"]}");
+        text
+    }
+
+    /// The entries of the list `createPaused`.
+    pub fn paused(&self) -> &[CreatePaused] {
+        &self.paused
+    }
+
+    /// A copy with the entries for whose list and position `is_kept` holds.
+    pub(crate) fn filtered(&self, is_kept: &dyn Fn(&'static str, usize) -> bool) -> Self {
+        let mut text = vec![b'{'];
+        let mut entries = Entries::new();
+        for &list in self.entries.keys() {
+            text.extend((!entries.is_empty()).then_some(b','));
+            text.extend(format!("\"{list}\":[").bytes());
+            let ranges = entries.entry(list).or_default();
+            for (_, entry) in self.entries(list).enumerate().filter(|(at, _)| is_kept(list, *at)) {
+                text.extend((!ranges.is_empty()).then_some(b','));
+                ranges.push(text.len()..text.len() + entry.len());
+                text.extend_from_slice(entry);
+            }
+            text.push(b']');
+        }
+        text.push(b'}');
+
+        let caller = self.caller.clone();
+        Self { text: text.into(), caller, entries, paused: self.paused.clone(), ..*self }
+    }
+
+    fn read_paused(&self) -> Result<Vec<CreatePaused>> {
+        let entries = self.entries(CREATE_PAUSED).map(serde_json::from_slice::<CreatePaused>);
+        let paused = Vec::from_iter(entries.flatten());
+        if paused.is_empty() {
+            return Ok(paused);
+        }
+
+        let [flows, mirrors] = ["flows", "mirrors"].map(|it| BTreeSet::from_iter(self.names(it)));
+        for entry in &paused {
+            let (kind, name, listed) = match entry {
+                CreatePaused { flow: Some(name), mirror: None, switched: false } => {
+                    ("flow", name, &flows)
+                }
+                CreatePaused { flow: None, mirror: Some(name), .. } => ("mirror", name, &mirrors),
+                _ => {
+                    let message =
+                        "each entry of `createPaused` must be `flow: NAME` or `mirror: NAME`";
+                    return Err(Error::invalid(message));
+                }
+            };
+            if !listed.contains(name) {
+                let message =
+                    format!("`createPaused` names the {kind} `{name}`, which is not listed");
+                return Err(Error::invalid(message));
+            }
+        }
+        Ok(paused)
+    }
 }
 
-fn find_entries(
-    text: &[u8],
-    lists: &[List],
-) -> serde_json::Result<BTreeMap<&'static str, Vec<Range<usize>>>> {
+/// The fields of an entry, for looking up names. Numbers are rounded, and a field that a `Value` cannot hold is null.
+pub fn fields_of(entry: &[u8]) -> Value {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(entry).unwrap_or_default();
+    let parse = |text: &RawValue| serde_json::from_str::<Value>(text.get()).unwrap_or_default();
+    fields.into_iter().map(|(name, text)| (name, parse(text))).collect()
+}
+
+/// A stored definition as [`fields_of`] would read it from an export.
+pub fn entry_of(definition: &impl Serialize) -> Value {
+    fields_of(&serde_json::to_vec(definition).unwrap_or_default())
+}
+
+/// A name in an entry. YAML reads some names as numbers.
+pub fn text_of(name: &Value) -> String {
+    match name {
+        Value::String(name) => name.clone(),
+        Value::Number(name) => name.to_string(),
+        _ => String::new(),
+    }
+}
+
+fn check_sizes(list: &str, entries: &[&RawValue], caller: &Caller) -> Result<()> {
+    if entries.len() > ENTRIES_MAX {
+        let message =
+            format!("the list `{list}` has more than {ENTRIES_MAX} entries; split the manifest");
+        return Err(Error::invalid(message));
+    }
+    let large = entries.iter().position(|entry| entry.get().len() > ENTRY_BYTES_MAX);
+    match large.filter(|_| !caller.is_super()) {
+        Some(at) => Err(Error::invalid(format!(
+            "{list}[{at}] exceeds the limit of {ENTRY_BYTES_MAX} bytes for one entry"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn split<'a>(text: &'a [u8], lists: &[List]) -> serde_json::Result<Vec<(List, Vec<&'a RawValue>)>> {
     let mut parser = serde_json::Deserializer::from_slice(text);
     let given = parser.deserialize_map(KnownLists(lists))?;
-    parser.end()?;
+    parser.end().map(|()| given)
+}
+
+/// Returns the positions of the entries in `text`.
+fn check_entries(text: &[u8], given: Vec<(List, Vec<&RawValue>)>) -> serde_json::Result<Entries> {
     let mut found = BTreeMap::new();
     for (list, entries) in given {
         let ranges: &mut Vec<_> = found.entry(list.name).or_default();
@@ -114,6 +251,13 @@ fn find_entries(
                 return Err(unknown_error(&unknown.within(&format!("{}[{at}]", list.name)), error));
             }
             error.map_or(Ok(()), Err)?;
+            // Serde also reads a struct from an array, in which permissions and pruning would find no names.
+            if !entry.starts_with(b"{") {
+                return Err(de::Error::custom(format!(
+                    "{}[{at}] must be a JSON object",
+                    list.name
+                )));
+            }
             ranges.push(start..start + entry.len());
         }
     }
@@ -184,11 +328,9 @@ fn unreadable_entries(text: &[u8], lists: &[List]) -> Option<String> {
 }
 
 fn name_of(entry: &[u8]) -> Option<String> {
-    #[derive(Deserialize)]
-    struct Named {
-        name: String,
-    }
-    serde_json::from_slice::<Named>(entry).ok().map(|it| it.name)
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(entry).ok()?;
+    let name = serde_json::from_str(fields.get("name")?.get()).ok()?;
+    Some(text_of(&name)).filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]
@@ -203,9 +345,11 @@ mod tests {
             (r#"{"c": [1]}"#, "c[0]: the", "unknown field `c`, expected one of `a`, `b`"),
             (r#"{"b": [], "b": []}"#, "the request", "duplicate field `b`"),
             (r#"{"b": 1}"#, "the request", "expected a sequence"),
+            (r#"{"b": [["x"]]}"#, "the request", "b[0] must be a JSON object"),
             ("", "the request", "EOF"),
         ] {
-            let error = Manifest::read(&Bytes::from(text), &lists).unwrap_err().message;
+            let caller = Caller::unrestricted([127, 0, 0, 1].into());
+            let error = Manifest::read(&Bytes::from(text), &lists, caller).unwrap_err().message;
             assert!(error.starts_with(start) && error.contains(part), "{text}: {error}");
         }
     }

@@ -55,6 +55,11 @@ impl Permission {
         Self::Computed(description, Arc::new(needs))
     }
 
+    /// Any user may call the route, and its handler checks the permission that the text describes.
+    pub fn of_handler(description: &'static str) -> Self {
+        Self::computed(description, |_| Some(Vec::new()))
+    }
+
     /// The permission of a list whose clients take it to be complete, as an export does. With `visible=true`, any user
     /// may call the route. Its handler shows only the objects that the caller may see.
     pub fn all_or_visible(kind: Kind) -> Self {

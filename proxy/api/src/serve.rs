@@ -256,6 +256,7 @@ impl Endpoint {
         }
         let mut caller = self.gate.caller(request, self.takes_cookie(request)).await?;
         caller.lineage.clone_from(&self.gate.settings.lineage);
+        caller.topics.clone_from(&self.gate.settings.topics);
         if self.route.is_always_signed {
             caller.require_signed()?;
         }
@@ -267,13 +268,10 @@ impl Endpoint {
             return Ok(caller);
         }
         if !caller.is_super() {
-            let mut needs = self.route.needs(request, &self.gate.settings.cluster);
-            let mut names = Translations::default();
-            let topics = self.gate.settings.topics.as_deref();
-            names.apply_to_needs(needs.as_deref_mut().unwrap_or_default(), topics).await?;
-            caller.require_all(needs.as_deref()).map_err(|error| names.restore(error))?;
-            let is_for_teams = matches!(self.route.permission, Permission::ForTeams(_));
-            if !is_for_teams && needs.iter().flatten().any(|need| need.0 == auth::Kind::Cluster) {
+            let needs = self.route.needs(request, &self.gate.settings.cluster);
+            let is_of_cluster = needs.iter().flatten().any(|need| need.0 == auth::Kind::Cluster);
+            caller.require_written(needs).await?;
+            if is_of_cluster && !matches!(self.route.permission, Permission::ForTeams(_)) {
                 caller.require_all_names(&self.gate.settings.cluster)?;
             }
         }

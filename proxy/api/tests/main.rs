@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::{Error, List, Manifest, Plan, Resource, Result};
+use api::{Collection, Deletion, Error, List, Manifest, Plan, Resource, Result};
 use api_types::apply::Change;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ struct Item {
 #[derive(Default)]
 struct Stored {
     items: BTreeMap<(&'static str, String), Item>,
-    /// The names in the order in which they were saved.
+    /// The names in the order in which they were saved or, with `-`, deleted.
     log: Vec<String>,
 }
 
@@ -66,14 +66,39 @@ async fn save(kind: Arc<Kind>, manifest: Arc<Manifest>) -> Result<()> {
     Ok(())
 }
 
+async fn names(kind: &Kind) -> Result<Vec<Value>> {
+    let stored = kind.1.lock();
+    Ok(stored
+        .items
+        .keys()
+        .filter(|key| key.0 == kind.0)
+        .map(|key| json!({"name": key.1}))
+        .collect())
+}
+
+async fn delete(kind: &Kind, deletion: Deletion<'_>) -> Result<Plan> {
+    if !deletion.dry_run {
+        let mut stored = kind.1.lock();
+        stored.log.push(format!("-{}", deletion.name));
+        stored.items.remove(&(kind.0, deletion.name.to_owned()));
+    }
+    Ok(Plan::default())
+}
+
 fn start() -> (Router, Arc<Mutex<Stored>>) {
     let stored = Arc::<Mutex<Stored>>::default();
     let row = |list| {
-        Resource::new(&Arc::new((list, stored.clone())), &[List::of::<Item>(list)], plan, save)
+        let collection = Collection::<Kind> {
+            stored: |kind, _| Box::pin(names(kind)),
+            delete: Some(|kind, deletion| Box::pin(delete(kind, deletion))),
+            ..Collection::new("item", List::of::<Item>(list))
+        };
+        Resource::new(&Arc::new((list, stored.clone())), vec![collection], plan, save)
     };
     let mut table = Vec::from(["doors", "shelves", "books"].map(row));
     table[0].is_saved_last = true;
-    let route = api::apply_route(table, &stored, |_, _| Box::pin(async { Ok(()) }));
+    let route =
+        api::apply_route(table, &stored, |_, _| Box::pin(async { Ok(()) }), |_, _, _| Vec::new());
     let gate = api::Gate::new(Box::new(api::NoUsers), api::Settings::default()).unwrap();
     (api::Service::new(route, gate).router(api::Port::Plain), stored)
 }
@@ -134,4 +159,25 @@ async fn kinds_are_saved_in_the_order_of_the_table_and_only_if_all_are_valid() {
     let valid = manifest(json!({"name": "book", "size": 1, "on": "shelf"}));
     assert_eq!(call(&api, "POST", "/v1/apply", &valid).await.0, 200);
     assert_eq!(stored.lock().log, ["shelf", "book", "door"]);
+}
+
+#[tokio::test]
+async fn pruning_follows_saving_and_deletes_only_what_its_dry_run_has_shown() {
+    let (api, stored) = start();
+    let item = |name| json!([{"name": name, "size": 1}]);
+    let all = json!({"doors": item("door"), "shelves": item("shelf"), "books": item("book")});
+    assert_eq!(call(&api, "POST", "/v1/apply", &all).await.0, 200);
+
+    let manifest = json!({"shelves": item("rack"), "books": []});
+    let confirmed = async || {
+        let (_, plan) = call(&api, "POST", "/v1/apply?prune=true&dryRun=true", &manifest).await;
+        format!("/v1/apply?prune=true&pruneToken={}", plan["pruneToken"].as_str().unwrap())
+    };
+    let outdated = confirmed().await;
+    assert_eq!(call(&api, "POST", "/v1/apply", &json!({"books": item("atlas")})).await.0, 200);
+    stored.lock().log.clear();
+    assert_eq!(call(&api, "POST", &outdated, &manifest).await.0, 409);
+
+    assert_eq!(call(&api, "POST", &confirmed().await, &manifest).await.0, 200);
+    assert_eq!(stored.lock().log, ["rack", "-atlas", "-book", "-shelf"]);
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Caller, Error, Manifest, Plan, Resource, Result};
+use api::{Caller, Collection, Deletion, Error, Manifest, Needs, Plan, Resource, Result};
 use events::rule::Connection;
 use remoting::clock;
 use serde_json::Value;
@@ -11,7 +11,7 @@ use crate::dependents;
 use crate::diff::{Diff, IfExists};
 use crate::keys::key;
 use crate::kind::{Kind, Outline};
-use crate::request::{entries, list};
+use crate::request::{entries, list, parse};
 use crate::secret_fields;
 use crate::store::Definitions;
 
@@ -28,7 +28,37 @@ pub const KIND: Kind = Kind {
 
 /// The row of connections for the table of [`api::apply_route`].
 pub fn resource(definitions: &Arc<Definitions>) -> Resource {
-    Resource::new(definitions, &[list::<Connection>(LIST)], plan_all, save_all)
+    let collection = Collection::<Definitions> {
+        needs,
+        stored: |definitions, caller| Box::pin(stored(definitions, caller)),
+        delete: Some(|definitions, deletion| Box::pin(prune(definitions, deletion))),
+        ..Collection::new(KIND.name, list::<Connection>(LIST))
+    };
+    Resource::new(definitions, vec![collection], plan_all, save_all)
+}
+
+fn needs(_: &Definitions, _: &Caller, entry: &[u8]) -> Result<Needs> {
+    Ok(Some(vec![(api::Kind::Connection, parse::<Connection>(entry)?.name, api::SAVE)]))
+}
+
+async fn stored(definitions: &Definitions, caller: &Caller) -> Result<Vec<Value>> {
+    Ok(visible(definitions, caller).iter().map(api::entry_of).collect())
+}
+
+async fn prune(definitions: &Definitions, deletion: Deletion<'_>) -> Result<Plan> {
+    let Deletion { name, caller, dry_run } = deletion;
+    caller.require(api::Kind::Connection, name, api::DELETE)?;
+    if !dry_run {
+        delete(definitions, name, Some(caller)).await?;
+    }
+    Ok(Plan::default())
+}
+
+/// The connections that the caller may list, with their secrets masked.
+pub(crate) fn visible(definitions: &Definitions, caller: &Caller) -> Vec<Connection> {
+    let mut all = definitions.connections();
+    all.retain(|it| caller.may(api::Kind::Connection, &it.name, api::LIST));
+    all.iter().map(|it| it.shown()).collect()
 }
 
 async fn plan_all(definitions: Arc<Definitions>, manifest: Arc<Manifest>) -> Result<Plan> {

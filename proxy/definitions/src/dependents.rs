@@ -63,7 +63,7 @@ pub fn require_none(
 }
 
 /// The objects that would still be in use after a change.
-pub(crate) fn after(definitions: &Definitions, request: &Request, caller: &Caller) -> Vec<InUse> {
+pub fn after(definitions: &Definitions, request: &Request, caller: &Caller) -> Vec<InUse> {
     let mut stored = Vec::new();
     let mut saved = Vec::new();
     for kind in &definitions.kinds {

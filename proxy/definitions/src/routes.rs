@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::{self, AnyUser, On};
-use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, LIST, Result, Routes, SAVE, Table};
+use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, Result, Routes, SAVE, Table};
 use api_types::dependents::{Request, Response};
 use api_types::lists::ConnectionList;
 use events::rule::Connection;
@@ -13,7 +13,7 @@ use crate::request::{BYTES_MAX, Named, VisibleQuery, named};
 use crate::store::Definitions;
 use crate::{connections, dependents};
 
-/// Limit (HTTP API): Body of a request for dependents. `apply --prune` sends the rules and flows of its files in one.
+/// Limit (HTTP API): Body of a request for dependents.
 const DEPENDENTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[rustfmt::skip]
@@ -33,9 +33,7 @@ async fn list(
     definitions: Arc<Definitions>,
     call: Call<VisibleQuery>,
 ) -> Result<Json<ConnectionList>> {
-    let mut all = definitions.connections();
-    all.retain(|it| call.caller.may(Kind::Connection, &it.name, LIST));
-    Ok(Json(ConnectionList { connections: all.iter().map(|it| it.shown()).collect() }))
+    Ok(Json(ConnectionList { connections: connections::visible(&definitions, &call.caller) }))
 }
 
 async fn show(definitions: Arc<Definitions>, call: Call) -> Result<Json<Connection>> {

@@ -15,6 +15,7 @@ mod archives;
 mod authors;
 mod buses;
 mod code;
+mod collections;
 mod counters;
 mod dead_letters;
 mod destinations;

@@ -1,10 +1,8 @@
 //! The resources that `apply` and `export` handle, driven by one table of kinds.
 
-pub(crate) mod batch;
-pub(crate) mod change;
+pub(crate) mod concurrent;
 pub(crate) mod entry;
 pub(crate) mod kind;
-pub(crate) mod prune;
 pub(crate) mod snapshot;
 pub(crate) mod stored;
 pub(crate) mod subjects;

@@ -15,7 +15,7 @@ use crate::output::Format;
 use crate::resources::entry::Lists;
 use crate::resources::kind::Form;
 use crate::resources::snapshot::Snapshot;
-use crate::resources::stored::{self, Purpose};
+use crate::resources::stored;
 use crate::terminal::notice;
 
 /// Write the topics, groups, users, schemas, event rules, flows, mirrors and declarations of a cluster to one file.
@@ -109,7 +109,7 @@ async fn load_events(admin: &Admin, common: &Common) -> anyhow::Result<Lists> {
 }
 
 fn export_events(proxy: &Server) -> anyhow::Result<Lists> {
-    let events = stored::load(proxy, Purpose::Transfer, &|kind| kind.form != Form::Absent)?;
+    let events = stored::load(proxy, &|kind| kind.form != Form::Absent)?;
     let is_refused = |list: &&str| {
         proxy
             .get(&format!("/v1/{list}"))
@@ -120,8 +120,8 @@ fn export_events(proxy: &Server) -> anyhow::Result<Lists> {
         notice("the file has only the resources that your user may see");
     }
     // An export needs no permission for connections.
-    let connections = stored::load(proxy, Purpose::Transfer, &|kind| kind.name == "connection");
-    let masked = events.of("webhooks").filter(|(_, it)| it.secret_command().is_some());
+    let connections = stored::load(proxy, &|kind| kind.name == "connection");
+    let masked = events.of("webhooks").filter(|(_, it)| it.has_masked_secret());
     for (count, noun, remark) in [
         (connections.unwrap_or_default().of("connections").count(), "connection", "is left out"),
         (masked.count(), "webhook source", "has masks in their place"),

@@ -41,6 +41,7 @@ fn probes() -> Vec<Probe> {
         let searches = parameters.into_iter().any(|it| it["name"] == "q");
         let body = match pattern {
             _ if operation["requestBody"].is_null() => Value::Null,
+            "/v1/apply" => json!({"buses": [{"name": HIDDEN, "description": "Changed"}]}),
             "/v1/flows" => json!({"flows": [flow()]}),
             _ if pattern.starts_with("/v1/flows/") => flow(),
             _ => json!({}),

@@ -1,6 +1,7 @@
 //! Calls every route, every reading command and every remoting request as the member of a team. No answer may have a
 //! name of the other team. The files in `teams/` classify them, and a new one fails until it is listed there.
 
+mod apply;
 mod cluster;
 
 use std::collections::BTreeSet;

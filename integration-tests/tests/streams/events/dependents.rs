@@ -117,6 +117,31 @@ fn pruning_keeps_a_definition_until_its_last_dependent_is_changed_or_pruned() {
 }
 
 #[test]
+fn the_route_plans_and_prunes_without_the_command_line() {
+    let (server, shell) = start(&[]);
+    let proxy = server.0.proxy;
+    shell.apply(DEFINITIONS);
+    let manifest = json!({"buses": [], "destinations": [], "flows": []});
+
+    for query in ["&dryRun=true", ""] {
+        assert!(has(&shell, "flows", "invoices"));
+        let answer = ask(proxy, "POST", &format!("/v1/apply?prune=true{query}"), &manifest);
+        let deleted = |kind, name| json!({"kind": kind, "name": name, "change": "delete"});
+        let expected = [
+            deleted("flow", "encoder"),
+            deleted("flow", "invoices"),
+            deleted("destination", "hook"),
+        ];
+        assert_eq!(answer["changes"], json!(expected));
+
+        let kept = json!({"kind": "bus", "name": "billing", "more": false,
+            "dependents": [{"kind": "rule", "name": "default/forwarder"}]});
+        assert_eq!(answer["inUse"][0], kept);
+    }
+    assert!(has(&shell, "buses", "billing") && !has(&shell, "flows", "invoices"));
+}
+
+#[test]
 fn a_refusal_names_only_the_dependents_that_the_user_may_see() {
     let (_server, boss) = start_with_users();
     let ada = Shell { user: Some(("ada", "her-own-secret")), ..boss };

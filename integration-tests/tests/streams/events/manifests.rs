@@ -246,15 +246,16 @@ fn apply_needs_only_the_permission_for_each_resource() {
 }
 
 #[test]
-fn apply_divides_a_file_that_is_too_large_for_one_request() {
+fn a_file_may_be_larger_than_the_body_of_other_requests() {
     let (_server, shell) = start(&[]);
     let schema = serde_json::json!({"description": "x".repeat(220_000)});
     let entry = |at: usize| format!(r#"{{"bus": "shop", "type": "t{at}", "schema": {schema}}}"#);
-    let schemas = Vec::from_iter((0..20).map(entry)).join(",");
+    let schemas = Vec::from_iter((0..80).map(entry)).join(",");
     let file = format!(r#"{{"buses": [{{"name": "shop"}}], "schemas": [{schemas}]}}"#);
 
-    assert_eq!(shell.apply(&file), "applied: 1 bus, 20 schemas\n");
-    assert!(shell.ok("schema list --bus shop", "").contains("t19"));
+    assert!(shell.ok("apply -f - --dry-run", &file).contains("create 81, update 0"));
+    assert!(shell.apply(&file).contains("1 bus, 0 connections, 0 rules, 80 schemas"));
+    assert!(shell.ok("schema list --bus shop", "").contains("t79"));
 }
 
 #[test]
@@ -300,6 +301,17 @@ fn pruning_needs_the_list_and_keeps_what_is_in_use() {
     }
     assert!(has(&shell, "topics", "shop") && has(&shell, "users", "boss"));
     assert!(shell.ok("topic list --all", "").contains("EVENTBRIDGE_RULES"));
+}
+
+#[test]
+fn pruning_without_events_ignores_the_lists_of_a_proxy() {
+    let (_server, shell) = start(&[]);
+    shell.apply("topics: [{name: old}]\nbuses: [{name: shop}]");
+    for file in [r#"{"buses": []}"#, r#"{"buses": [], "topics": []}"#] {
+        shell.ok("apply -f - --prune --yes --no-events", file);
+        assert!(has(&shell, "buses", "shop") && has(&shell, "topics", "shop"), "{file}");
+    }
+    assert!(!has(&shell, "topics", "old"));
 }
 
 #[test]

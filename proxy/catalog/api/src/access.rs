@@ -11,7 +11,7 @@ use serde::Deserialize;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Access<'a>(pub(crate) &'a Caller);
 
-fn kind_of(channel: &Channel) -> Kind {
+pub(crate) fn kind_of(channel: &Channel) -> Kind {
     match channel {
         Channel::Bus(_) => Kind::Bus,
         Channel::Topic(_) => Kind::Topic,

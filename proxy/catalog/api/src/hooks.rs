@@ -3,10 +3,10 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use api::{Caller, List, Manifest, Plan, Resource, Result};
+use api::{Caller, Manifest, Plan, Resource, Result};
 use api_types::apply::Change;
 use catalog::consumer::Consumer;
-use catalog::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration};
+use catalog::declaration::TypeDeclaration;
 use catalog::loops::{self, Loop, Step};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
@@ -14,13 +14,12 @@ use events::rule::{Bus, Rule};
 use events::schema::precision_warning;
 use registry_api::Subjects;
 use rules::{Bridge, Extension};
-use schemars::JsonSchema;
 
 use crate::access::Access;
-use crate::inputs;
 use crate::save::{self, Saved};
 use crate::state::Catalogs;
 use crate::store::Store;
+use crate::{collections, inputs};
 
 /// Limit (Catalogue): Stored rules that are examined for loops when a rule is saved. The findings
 /// have no such limit.
@@ -28,32 +27,11 @@ const RULES_MAX: usize = 1000;
 
 /// The row of the declarations for the table of [`api::apply_route`]. Its four lists are validated together.
 pub fn resource(catalogs: &Arc<Catalogs>) -> Resource {
-    let lists = [
-        declarations::<Team>(
-            "teams",
-            "Declarations of the catalogue, as for `PUT /v1/catalog/teams`.",
-        ),
-        declarations::<Service>(
-            "services",
-            "Declarations of the catalogue, as for `PUT /v1/catalog/services`.",
-        ),
-        declarations::<ChannelDeclaration>(
-            "channels",
-            "Declarations of the catalogue, as for `PUT /v1/catalog/channels`.",
-        ),
-        declarations::<TypeDeclaration>(
-            "types",
-            "Declarations of the catalogue, as for `PUT /v1/catalog/types`.",
-        ),
-    ];
     let save = |catalogs, manifest| async { apply(catalogs, manifest, false).await.map(drop) };
-    let mut row = Resource::new(catalogs, &lists, |it, manifest| apply(it, manifest, true), save);
+    let mut row =
+        Resource::new(catalogs, collections::all(), |it, manifest| apply(it, manifest, true), save);
     row.count = ("declarations", "The teams, services, channels and types of the catalogue.");
     row
-}
-
-fn declarations<D: JsonSchema>(name: &'static str, description: &'static str) -> List {
-    List { check_fields: events::unknown::check::<D>, ..List::unchecked(name, description) }
 }
 
 async fn apply(catalogs: Arc<Catalogs>, manifest: Arc<Manifest>, dry_run: bool) -> Result<Plan> {

@@ -2,6 +2,7 @@
 
 mod access;
 mod binary;
+mod collections;
 mod decoding;
 mod export;
 mod hooks;

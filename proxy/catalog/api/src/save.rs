@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use api::{Call, Deleted, Error, Json, Result, UPDATE};
+use api::{Call, Caller, Deleted, Error, Json, Result, UPDATE};
 use catalog::Channel;
 use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
@@ -269,7 +269,7 @@ pub(crate) async fn put_type(
 }
 
 /// `named` has only the fields that identify the declaration. A dry run returns it in place of an unreadable record.
-async fn delete<D: Declaration>(
+pub(crate) async fn delete<D: Declaration>(
     catalogs: &Catalogs,
     named: D,
     has_schema: bool,
@@ -291,7 +291,7 @@ async fn delete<D: Declaration>(
 }
 
 /// A declaration that has only one field.
-fn bare<D: Declaration>(field: &str, value: &str) -> Result<D> {
+pub(crate) fn bare<D: Declaration>(field: &str, value: &str) -> Result<D> {
     let text = json!({ field: value }).to_string();
     serde_json::from_str(&text).map_err(|error| Error::invalid_parameter(field, error.to_string()))
 }
@@ -316,41 +316,57 @@ pub(crate) async fn delete_type(
     catalogs: Arc<Catalogs>,
     call: Call<TypeQuery>,
 ) -> Result<Deleted<TypeDeclaration>> {
-    Access(&call.caller).require(&call.query.channel, UPDATE)?;
-    let store = catalogs.current_store().await?;
     let named = TypeDeclaration::new(call.query.channel, call.query.name);
+    delete_named_type(&catalogs, named, &call.caller, call.dry_run).await
+}
+
+pub(crate) async fn delete_named_type(
+    catalogs: &Catalogs,
+    named: TypeDeclaration,
+    caller: &Caller,
+    dry_run: bool,
+) -> Result<Deleted<TypeDeclaration>> {
+    Access(caller).require(&named.channel, UPDATE)?;
+    let store = catalogs.current_store().await?;
     store.check_version(TypeDeclaration::KIND, &named.key())?;
     let has_schema =
         matches!(named.channel, Channel::Topic(_)) && store::schema(store, &named).is_some();
     let is_unreadable = schema_error(store, &named.key()).is_some();
     if has_schema {
         let subject = schemas::subject_name(&named.channel, &named.name);
-        dependents::require_none(&store.definitions, "subject", &subject, Some(&call.caller))?;
+        dependents::require_none(&store.definitions, "subject", &subject, Some(caller))?;
         let deletion = Operation::delete(&subject, Deletion::Restart);
-        store.subjects.change(deletion, None, call.dry_run).await?;
-    } else if is_unreadable && !call.dry_run {
+        store.subjects.change(deletion, None, dry_run).await?;
+    } else if is_unreadable && !dry_run {
         Box::pin(store.delete(SCHEMA, &named.key())).await?;
     }
-    delete(&catalogs, named, has_schema || is_unreadable, call.dry_run).await
+    delete(catalogs, named, has_schema || is_unreadable, dry_run).await
 }
 
 /// The declarations in the form of a manifest.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct StoredDeclarations {
     #[serde(flatten)]
-    readable: Declarations,
+    pub(crate) readable: Declarations,
     /// The records that the lists lack. The field is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    unreadable: Vec<Unreadable>,
+    pub(crate) unreadable: Vec<Unreadable>,
 }
 
-/// The stored declarations that the caller may see, with the newest version of each schema.
 pub(crate) async fn declarations(
     catalogs: Arc<Catalogs>,
     call: Call,
 ) -> Result<Json<StoredDeclarations>> {
+    visible(&catalogs, &call.caller).await.map(Json)
+}
+
+/// The stored declarations that the caller may see, with the newest version of each schema.
+pub(crate) async fn visible(
+    catalogs: &Arc<Catalogs>,
+    caller: &Caller,
+) -> Result<StoredDeclarations> {
     let store = catalogs.current_store().await?;
-    let access = Access(&call.caller);
+    let access = Access(caller);
     let Declarations { mut teams, mut services, mut channels, types } = store::declarations(store);
     if access.has_limited_names() {
         let view = catalogs.view().await?;
@@ -365,10 +381,7 @@ pub(crate) async fn declarations(
     });
     let services = services.iter().map(|it| access.service(it)).collect();
     let readable = Declarations { teams, services, channels, types: types.collect() };
-    Ok(Json(StoredDeclarations {
-        readable,
-        unreadable: access.unreadable(&store::unreadable(store)),
-    }))
+    Ok(StoredDeclarations { readable, unreadable: access.unreadable(&store::unreadable(store)) })
 }
 
 /// The effect of a manifest on one declaration.

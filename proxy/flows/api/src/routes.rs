@@ -20,8 +20,7 @@ use crate::record::KIND;
 use crate::service::Flows;
 use request::{FlowCheck, FlowDraft, FlowManifest};
 
-/// Limit (Flow definitions): Body of a request about flows. All flows of one file must fit into it
-/// as JSON.
+/// Limit (Flow definitions): Body of a request about flows.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 const OF_DEFINITION: &str =

@@ -1,6 +1,6 @@
 //! The routes of mirrors and their permissions.
 
-mod changes;
+pub(crate) mod changes;
 pub(crate) mod reports;
 
 use std::sync::Arc;

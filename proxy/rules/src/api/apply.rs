@@ -3,30 +3,24 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use api::{Error, Manifest, Plan, Resource, Result};
-use definitions::request::{self, entries, list};
+use api::{Error, Kind, Manifest, Plan, Resource, Result};
+use definitions::keys::key;
+use definitions::request::{self, entries};
 use definitions::{Diff, IfExists, connections};
-use events::rule::{Bus, Destination, Rule};
+use events::rule::{Bus, Destination, HIDDEN, Rule, State};
 use events::schema::{Saving, Schema, precision_warning};
 use events::secrets::HasSecrets as _;
 use events::webhook::Source;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
+use super::collections::{self, ARCHIVES, BUSES, DESTINATIONS, RULES, SCHEMAS, SUBJECTS, WEBHOOKS};
 use crate::archives::changes;
 use crate::archives::definition::Archive;
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
 use crate::control::references::References;
 use crate::control::waiting::{self, IfWaiting};
-
-const BUSES: &str = "buses";
-const DESTINATIONS: &str = "destinations";
-const SUBJECTS: &str = "subjects";
-const SCHEMAS: &str = "schemas";
-const RULES: &str = "rules";
-const WEBHOOKS: &str = "webhooks";
-const ARCHIVES: &str = "archives";
 
 /// The number of rules whose waiting events are counted at the same time.
 const COUNTS_MAX: usize = 32;
@@ -35,14 +29,14 @@ const COUNTS_MAX: usize = 32;
 #[rustfmt::skip]
 pub fn resources(bridge: &Arc<Bridge>) -> Vec<Resource> {
     let mut rows = vec![
-        Resource::new(bridge, &[list::<Bus>(BUSES)], plan_buses, save_buses),
+        Resource::new(bridge, vec![collections::buses()], plan_buses, save_buses),
         connections::resource(&bridge.definitions),
-        Resource::new(bridge, &[list::<Destination>(DESTINATIONS)], plan_destinations, save_destinations),
+        Resource::new(bridge, vec![collections::destinations()], plan_destinations, save_destinations),
         registry_api::resource(&bridge.subjects),
-        Resource::new(bridge, &[list::<Saving>(SCHEMAS)], plan_schemas, save_schemas),
-        Resource::new(bridge, &[list::<Rule>(RULES)], plan_rules, save_rules),
-        Resource::new(bridge, &[list::<Source>(WEBHOOKS)], plan_webhooks, save_webhooks),
-        Resource::new(bridge, &[list::<Archive>(ARCHIVES)], plan_archives, save_archives),
+        Resource::new(bridge, vec![collections::schemas()], plan_schemas, save_schemas),
+        Resource::new(bridge, vec![collections::rules()], plan_rules, save_rules),
+        Resource::new(bridge, vec![collections::webhooks()], plan_webhooks, save_webhooks),
+        Resource::new(bridge, vec![collections::archives()], plan_archives, save_archives),
     ];
     for row in &mut rows {
         row.is_always_counted = ![ARCHIVES, SUBJECTS].contains(&row.count.0);
@@ -136,12 +130,27 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
     let mut plan = Plan::default();
     let mut path = paths(&bridge, &manifest, "rule");
     let mut saved = Vec::new();
-    for rule @ Rule { bus, name, .. } in &rules {
+    let mut enabled = Vec::new();
+    for (rule, text) in rules.iter().zip(Vec::from_iter(manifest.entries(RULES))) {
+        let Rule { bus, name, .. } = rule;
         let diff = bridge.control.try_rule(rule, &references).map_err(|it| it.of("rule", name))?;
+        if let Some(before) = diff.before.as_ref().filter(|it| it.state != State::Enabled)
+            && api::fields_of(text)["state"].is_null()
+            && manifest.caller.may(Kind::Rule, &format!("{bus}/{name}"), api::LIST)
+        {
+            enabled.push(format!("{name} ({})", api::text_of(&json!(before.state)).to_lowercase()));
+        }
         saved.extend(diff.before.is_some().then(|| diff.after.clone()));
         plan.changes.push(
             diff.change("rule", path(bus, name)?, |rule| bridge.configuration.as_written(rule)),
         );
+        tokio::task::coop::consume_budget().await;
+    }
+    if !enabled.is_empty() {
+        let names = enabled.join(", ");
+        plan.notes.push(format!(
+            "the file has no `state` for these rules, so applying the file enables them: {names}"
+        ));
     }
     for some in saved.chunks(COUNTS_MAX) {
         let counts = Vec::from_iter(some.iter().map(|rule| bridge.control.losses(rule)));
@@ -158,7 +167,7 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
     for rule in &rules {
         plan.warnings.extend(reviewer.warnings("rule", rule).await);
     }
-    plan.warnings.extend(bridge.rule_warnings(&rules, &buses, None));
+    plan.warnings.extend(bridge.rule_warnings(&rules, &buses, Some(&manifest.caller)));
     Ok(plan)
 }
 
@@ -168,7 +177,7 @@ async fn save_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> 
         let saved = bridge.control.save_rule(rule, IfWaiting::Drop).await?;
         bridge
             .control
-            .add_author(manifest.author.as_deref(), &saved.rule.bus, &saved.rule.name)
+            .add_author(manifest.caller.name(), &saved.rule.bus, &saved.rule.name)
             .await?;
     }
     Ok(())
@@ -183,6 +192,14 @@ async fn plan_webhooks(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<P
     let mut plan = Plan::default();
     let mut path = paths(&bridge, &manifest, "webhook");
     for source @ Source { bus, name, .. } in &entries(&manifest, WEBHOOKS)? {
+        if let Some(command) = missing_secret(&bridge, source) {
+            plan.skipped += 1;
+            plan.notes.push(format!(
+                "the webhook source `{bus}/{name}` is not created, because its secret is masked: run `{command}`, then \
+                 apply the file again"
+            ));
+            continue;
+        }
         let diff = bridge.control.try_webhook(source).map_err(|it| it.of("webhook", name))?;
         plan.changes.push(diff.change("webhook", path(bus, name)?, Source::shown));
     }
@@ -191,9 +208,32 @@ async fn plan_webhooks(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<P
 
 async fn save_webhooks(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
     for source in entries(&manifest, WEBHOOKS)? {
-        bridge.control.save_webhook(&source).await?;
+        if missing_secret(&bridge, &source).is_none() {
+            bridge.control.save_webhook(&source).await?;
+        }
     }
     Ok(())
+}
+
+/// If a new source has masks in place of its secrets, as in an export, the command that creates it.
+fn missing_secret(bridge: &Bridge, Source { bus, name, verify, .. }: &Source) -> Option<String> {
+    if bridge.definitions.contains(&key("webhook", &[bus, name])) {
+        return None;
+    }
+
+    let verify = json!(verify);
+    let mut flags = Vec::new();
+    for (field, flag) in [("secret", "--secret-file"), ("encryptionKey", "--encryption-key-file")] {
+        if verify[field] == HIDDEN {
+            flags.extend([flag, "FILE"]);
+        }
+    }
+    let scheme = verify["type"].as_str().filter(|_| !flags.is_empty())?;
+    if let Some(header) = verify["header"].as_str() {
+        flags.extend(["--header", header]);
+    }
+    let command = ["ferromq", "event", "webhook", "create", name, "--bus", bus, "--verify", scheme];
+    Some([&command[..], &flags].concat().join(" "))
 }
 
 /// Returns a function that gives `BUS/NAME` for a resource of a bus. The bus must exist or be in the manifest, and the

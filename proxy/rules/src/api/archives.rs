@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, DELETE, Deleted, Error, Json, Kind, Permission, READ, SUBSCRIBE, UPDATE};
+use api::{Call, DELETE, Deleted, Error, Json, Kind, Permission, READ};
 use definitions::request::{Named, VisibleQuery, named};
 use remoting::http::Method;
 use schemars::JsonSchema;
@@ -10,6 +10,7 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use super::handler::{Answer, Rows};
+use super::needs;
 use crate::archives::changes::{self, Effect};
 use crate::archives::definition::Archive;
 use crate::archives::is_visible;
@@ -70,9 +71,8 @@ async fn save(
     events::unknown::check::<Archive>(&given)?;
     let archive =
         Archive::deserialize(&given).map_err(|error| Error::invalid(error.to_string()))?;
-    // The bus of an existing archive cannot be changed, so these permissions also cover the stored archive.
-    for any in [UPDATE, SUBSCRIBE] {
-        caller.require(Kind::Bus, &archive.bus, any)?;
+    for (kind, name, any) in needs::of_archive(&archive.bus) {
+        caller.require(kind, &name, any)?;
     }
     let (archive, mut effect) = if dry_run {
         let (diff, effect) = changes::try_save(&bridge.buses, &archive, None).await?;

@@ -1,6 +1,6 @@
 //! The permissions that routes of the event bridge require.
 
-use api::{Action, Kind, Need, PUBLISH, Permission, READ, SAVE, SUBSCRIBE, UPDATE};
+use api::{Action, Kind, Need, Needs, PUBLISH, Permission, READ, SAVE, SUBSCRIBE, UPDATE};
 use connector::Connector;
 use remoting::http::Request;
 use serde_json::Value;
@@ -11,25 +11,42 @@ use super::handler::is_amazon_put;
 pub(super) const SAVE_WEBHOOK: Permission =
     Permission::All(&[(Kind::Bus, UPDATE), (Kind::Bus, PUBLISH)]);
 
-/// A bus gives access to its topic, so saving a bus also requires reading and writing that topic.
+pub(super) fn of_webhook(bus: &str) -> Vec<Need> {
+    Vec::from([UPDATE, PUBLISH].map(|any| (Kind::Bus, bus.to_owned(), any)))
+}
+
+/// An archive reads its bus. The bus of an existing archive cannot be changed, so these also cover the stored archive.
+pub(super) fn of_archive(bus: &str) -> Vec<Need> {
+    Vec::from([UPDATE, SUBSCRIBE].map(|any| (Kind::Bus, bus.to_owned(), any)))
+}
+
 pub(super) fn save_bus() -> Permission {
     Permission::computed("Create or Update on Bus:{bus}, and Pub and Sub on its topic", |request| {
-        let default = || events::rule::topic_name(request.param("bus"));
-        let topic = read(request)?["topic"].as_str().map_or_else(default, str::to_owned);
-        let of_topic = |any| (Kind::Topic, topic.clone(), any);
-        Some(vec![on_bus(request, SAVE), of_topic(PUBLISH), of_topic(SUBSCRIBE)])
+        Some(of_bus(request.param("bus"), &read(request)?))
     })
 }
 
-/// A rule reads its bus and writes to its targets, so saving a rule also requires both.
+/// A bus gives access to its topic, so saving a bus also requires reading and writing that topic.
+pub(super) fn of_bus(name: &str, body: &Value) -> Vec<Need> {
+    let topic =
+        body["topic"].as_str().map_or_else(|| events::rule::topic_name(name), str::to_owned);
+    let of_topic = |any| (Kind::Topic, topic.clone(), any);
+    vec![(Kind::Bus, name.to_owned(), SAVE), of_topic(PUBLISH), of_topic(SUBSCRIBE)]
+}
+
 pub(super) fn save_rule(table: &'static [Connector]) -> Permission {
     let description =
         "Create or Update on Rule:{bus}/{rule}, Sub on Bus:{bus}, and Pub on each target";
     Permission::computed(description, move |request| {
-        let body = read(request)?;
-        let own = vec![on_rule(request, SAVE), on_bus(request, SUBSCRIBE)];
-        Some([own, of_targets(table, list(&body["targets"]))?].concat())
+        of_rule(table, request.param("bus"), request.param("rule"), &read(request)?)
     })
+}
+
+/// A rule reads its bus and writes to its targets, so saving a rule also requires both.
+pub(super) fn of_rule(table: &[Connector], bus: &str, name: &str, body: &Value) -> Needs {
+    let own =
+        vec![(Kind::Rule, format!("{bus}/{name}"), SAVE), (Kind::Bus, bus.to_owned(), SUBSCRIBE)];
+    Some([own, of_targets(table, list(&body["targets"]))?].concat())
 }
 
 pub(super) fn save_target(table: &'static [Connector]) -> Permission {
@@ -40,18 +57,17 @@ pub(super) fn save_target(table: &'static [Connector]) -> Permission {
     })
 }
 
-/// Saving an API destination also requires the use of its connection.
 pub(super) fn save_destination() -> Permission {
     let description = "Create or Update on Destination:{destination}, and Pub on its connection";
     Permission::computed(description, |request| {
-        let own = (Kind::Destination, request.param("destination").to_owned(), SAVE);
-        Some(
-            [own]
-                .into_iter()
-                .chain(used(&read(request)?, "connection", Kind::Connection))
-                .collect(),
-        )
+        Some(of_destination(request.param("destination"), &read(request)?))
     })
+}
+
+/// Saving an API destination also requires the use of its connection.
+pub(super) fn of_destination(name: &str, body: &Value) -> Vec<Need> {
+    let own = (Kind::Destination, name.to_owned(), SAVE);
+    [own].into_iter().chain(used(body, "connection", Kind::Connection)).collect()
 }
 
 /// A preview shows the events of the bus, and the URLs and parameters that the targets refer to.

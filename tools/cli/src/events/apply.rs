@@ -1,26 +1,25 @@
 //! `ferromq apply`: makes a cluster match YAML or JSON files, or an export.
+//!
+//! A proxy plans, saves and prunes its definitions. The crate `admin` does the same for topics, groups and users.
 
 mod brokers;
 pub(super) mod files;
-mod singly;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 
 use admin::Admin;
 use admin::hazard::Hazard;
-use admin::import::{Action, ImportOptions};
+use admin::import::ImportOptions;
 use admin::text::counted;
-use anyhow::{Context as _, Result, bail, ensure};
-use api_types::apply::{self, Counts, Response};
-use api_types::lists::RuleList;
+use anyhow::Result;
+use api_types::apply::{Action, Change, Counts, Response};
 use clap::Args;
-use events::rule::{DEFAULT_BUS, State};
 use serde_json::json;
 
-use super::flows::apply::PendingFlows;
-use super::print::{self, say, text};
-use super::server::{DryRun, JSON, Server, encoded, has_status, read};
+use super::flows::exact;
+use super::http::APPLY_PATH;
+use super::print::say;
+use super::server::{DryRun, JSON, Server, read};
 use super::{change, diff};
 use crate::discovery;
 use crate::failure::Failure;
@@ -28,22 +27,11 @@ use crate::manage::common::{Common, effects};
 use crate::names;
 use crate::output::Format;
 use crate::progress::Progress;
-use crate::resources::change::Change;
-use crate::resources::entry::{Entry, Lists};
-use crate::resources::kind::{Form, KINDS, Kind, Place};
-use crate::resources::prune::Pruning;
-use crate::resources::snapshot::CREATE_PAUSED;
-use crate::resources::stored::{self, Purpose};
-use crate::resources::subjects::{self, Requests};
-use crate::resources::words;
+use crate::resources::kind::{KINDS, Kind};
+use crate::resources::{subjects, words};
 use crate::terminal::notice;
 use brokers::BrokerChanges;
 use files::Files;
-use singly::Singly;
-
-const PATH: &str = "/v1/apply";
-/// The largest body that this route accepts.
-const BODY_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Args)]
 pub struct ApplyArgs {
@@ -81,69 +69,80 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     }
 
     let common = args.server.common.clone();
-    let wanted = files.lists()?;
+    let manifest = files.body()?;
     let setup = brokers::setup(&files)?;
     let progress = Progress::start("validating the files");
-    let (admin, proxy) = connect(args, &common, &files, &wanted).await?;
+    let (admin, proxy) = connect(args, &common, &files).await?;
     let server = &proxy.as_ref().unwrap_or(&args.server).exact();
-    let pending = Pending::check(server, args, &mut files, &wanted)?;
+
+    // Pruning also keeps the topics and groups that definitions use.
+    let prunes_used = args.prune && (files.has_list("topics") || files.has_list("groups"));
+    let mut planned = Response::default();
+    if files.need_proxy() || prunes_used && proxy.is_some() {
+        let path = path(args, Some("dryRun=true".to_owned()));
+        let response = exact::send(server, "POST", &path, &manifest);
+        planned = response.map_err(|error| files.locate(error))?.read()?;
+    }
+    planned.notes.iter().for_each(|note| notice(note));
     if args.prune {
-        let unlisted = Vec::from_iter(
-            KINDS.iter().map(|it| it.list).filter(|it| !wanted.has(it) && *it != subjects::LIST),
-        );
-        if !unlisted.is_empty() {
-            let unlisted = unlisted.join(", ");
-            notice(&format!("--prune keeps all {unlisted}, because the files have no such list"));
-        }
+        report_kept(&files, &planned);
     }
-    let stored;
-    let mut pruning = Pruning::default();
-    if args.prune && proxy.is_some() {
-        stored = stored::load(server, Purpose::Prune, &|it| wanted.has(it.list))?;
-        pruning = Pruning::plan(server, &wanted, &stored)?;
-    }
+
     let mut brokers = None;
     if let Some(admin) = &admin {
         let options = ImportOptions { prune: args.prune, every_broker: args.every_broker };
         let own = common.target.user()?;
-        let kept = (&pruning, own.as_deref());
+        let kept = (&planned.in_use[..], own.as_deref());
         let mut changes = BrokerChanges::plan(admin, (&files, setup), options, kept).await?;
         Box::pin(changes.check_archives(admin, &common.target)).await;
         brokers = Some(changes);
     }
-    let deleted = confirm_plan(&common, &pending.losses, &pruning, brokers.as_ref())?;
     let described = brokers.as_ref().map(BrokerChanges::described).unwrap_or_default();
+    let deleted = brokers.as_ref().map(BrokerChanges::deleted).unwrap_or_default();
+    confirm_plan(&common, &planned, &deleted, brokers.as_ref())?;
     if server.is_dry_run() {
-        let planned = [described, pending.planned].concat();
-        return Err(dry_run(&planned, pending.flows.plan(server)?, &deleted).into());
+        change::print_warnings(&planned.warnings);
+        return Err(dry_run(&[described, planned.changes, deleted].concat()).into());
     }
+
     progress.label("applying the files");
-    let server = &server.accepting(&[&pending.losses[..], &pruning.losses].concat());
     server.note_change();
     if let Some(brokers) = &brokers {
         brokers.save().await?;
-        describe(&described, "").iter().for_each(|line| notice(line));
+        described.iter().flat_map(|it| describe(it, "")).for_each(|line| notice(&line));
     }
-    let Response { mut applied, changes, .. } = pending.save(server, &files)?;
-    delete(server, &pruning.deletions)?;
-    let skipped_users = brokers.as_ref().map_or(0, BrokerChanges::skipped_users);
+    let mut saved = Response::default();
+    if files.need_proxy() {
+        let path = path(args, planned.prune_token.map(|token| format!("pruneToken={token}")));
+        let response = server.accepting(&planned.losses).ask("POST", &path, JSON, &manifest);
+        saved = read(&response.map_err(|error| files.locate(error))?)?;
+        report_saved(server, &saved)?;
+    }
+    let applied = counts(&files, saved.applied, brokers.as_ref());
     if let Some(brokers) = brokers {
         brokers.finish().await?;
     }
-    for kind in KINDS
-        .iter()
-        .filter(|it| (it.is_of_brokers() || it.list == subjects::LIST) && wanted.has(it.list))
-    {
-        let skipped = if kind.list == "users" { skipped_users } else { 0 };
-        let count = files.entries(kind.list).count().saturating_sub(skipped);
-        applied.0.insert(kind.list.to_owned(), count);
-    }
-    let is_summarized = pending.body.is_some() || admin.is_some() || wanted.has(subjects::LIST);
+
+    // Each flow has had its own line.
+    let is_summarized =
+        files.have_bridge_lists() || admin.is_some() || files.has_list(subjects::LIST);
     let mut report = json!(applied);
     if is_summarized && server.out.format() != Format::Csv || args.prune {
-        report["changes"] = json!([described, changes, deleted].concat());
+        report["changes"] = json!([described, saved.changes, deleted].concat());
     }
     server.out.tell(&report, || if is_summarized { say(&summary(&applied)) } else { Ok(()) })
+}
+
+/// The route with the flags of the command, and with one further parameter.
+fn path(args: &ApplyArgs, further: Option<String>) -> String {
+    let flags = [
+        ("prune", args.prune),
+        ("resetState", args.reset_state),
+        ("resetPositions", args.reset_positions),
+    ];
+    let given = flags.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| format!("{name}=true"));
+    let query = Vec::from_iter(given.chain(further)).join("&");
+    if query.is_empty() { APPLY_PATH.to_owned() } else { format!("{APPLY_PATH}?{query}") }
 }
 
 /// The brokers and the proxy of one cluster, as far as the files need them.
@@ -151,9 +150,8 @@ async fn connect(
     args: &ApplyArgs,
     Common { target, .. }: &Common,
     files: &Files,
-    wanted: &Lists,
 ) -> Result<(Option<Admin>, Option<Server>)> {
-    let needs_brokers = KINDS.iter().any(|kind| kind.is_of_brokers() && wanted.has(kind.list));
+    let needs_brokers = KINDS.iter().any(|kind| kind.is_of_brokers() && files.has_list(kind.list));
     if !needs_brokers && target.namesrv.is_none() {
         return Ok((None, Some(args.server.clone())));
     }
@@ -164,10 +162,10 @@ async fn connect(
         return Err(Failure::Wrong(message.to_owned()).into());
     }
     let admin = Server::brokers(target)?;
-    let reason = if files.need_route() || wanted.has("flows") || wanted.has(subjects::LIST) {
+    let reason = if files.need_proxy() {
         "the files have resources that need a proxy"
     } else if args.prune
-        && wanted.has("topics")
+        && files.has_list("topics")
         && admin.cluster().route_if_any(protocol::name::EVENT_RULES_TOPIC).await?.is_some()
     {
         "--prune needs a proxy to find the topics that buses, rules and flows use"
@@ -179,162 +177,49 @@ async fn connect(
     Ok((needs_brokers.then_some(admin), Some(proxy)))
 }
 
-/// The resources of the files that a proxy has validated.
-struct Pending {
-    /// The body for `/v1/apply`, and the changes that its dry run has found.
-    body: Option<String>,
-    planned: Vec<apply::Change>,
-    /// The requests that replace this body, if the route cannot take it.
-    singly: Option<Singly>,
-    subjects: Requests,
-    flows: PendingFlows,
-    /// The new flows and mirrors that must not start.
-    paused: Vec<(&'static Kind, Entry)>,
-    /// The data that saving would drop.
-    losses: Vec<String>,
-}
-
-impl Pending {
-    fn check(server: &Server, args: &ApplyArgs, files: &mut Files, wanted: &Lists) -> Result<Self> {
-        for kind in KINDS.iter().filter(|kind| kind.place == Place::Bus) {
-            for (name, entry) in wanted.of(kind.list) {
-                let Some(command) = entry.secret_command() else { continue };
-                if server.existing(&kind.path(&entry.fields))?.is_none() {
-                    notice(&format!(
-                        "warning: the {} `{name}` is not created, because its secret is masked: run `{command}`, then \
-                         apply the file again",
-                        kind.name
-                    ));
-                    files.remove(kind, name);
-                }
-            }
-        }
-        let flows = PendingFlows::check(
-            server,
-            files.with_flows(),
-            args.reset_state,
-            args.reset_positions,
-        )?;
-        let paused = new_and_paused(server, files, wanted)?;
-
-        let body = files.need_route().then(|| files.body()).transpose()?;
-        let is_too_large = body.as_ref().is_some_and(|body| body.len() > BODY_BYTES_MAX);
-        let mut is_divided = is_too_large && files.are_divisible();
-        let planned = match body.as_ref().filter(|_| !is_divided) {
-            None => Ok(Response::default()),
-            Some(body) => server.validate("POST", PATH, JSON, body).and_then(|it| read(&it)),
-        };
-        // The route needs a super user. Other users may have the permission for each resource.
-        is_divided |=
-            planned.as_ref().is_err_and(|error| has_status(error, &[403])) && files.are_divisible();
-        let singly = is_divided.then(|| Singly::check(server, files, &paused)).transpose();
-        let singly = singly.map_err(|error| match &planned {
-            Err(refusal) if has_status(&error, &[403]) => error.context(refusal.to_string()),
-            _ => error,
-        })?;
-        let planned = match &singly {
-            Some(singly) => singly.response(),
-            None => planned.map_err(|error| files.locate(error))?,
-        };
-        // Saving repeats the warnings.
-        if server.is_dry_run() {
-            change::print_warnings(&planned.warnings);
-        }
-
-        let mut subjects = Requests::new(wanted, &Lists::default())?;
-        let mut of_subjects = subjects.send(server, false);
-        if of_subjects.as_ref().is_err_and(|error| has_status(error, &[403])) {
-            // Only a super user imports subjects. Those that are as an export shows them need no request.
-            let stored = stored::load(server, Purpose::Transfer, &|it| it.form != Form::Absent)?;
-            subjects = Requests::new(wanted, &stored)?;
-            of_subjects = subjects.send(server, false);
-        }
-        let of_subjects = of_subjects.map_err(|error| files.locate(error))?;
-        change::print_warnings(&of_subjects.warnings);
-        warn_of_enabled_rules(server, files)?;
-        let losses = [flows.losses(), planned.losses].concat();
-        let planned = [of_subjects.changes, planned.changes].concat();
-        Ok(Self { body, planned, singly, subjects, flows, paused, losses })
+/// Names the kinds and the definitions that `--prune` does not delete.
+fn report_kept(files: &Files, planned: &Response) {
+    let lists = KINDS.iter().map(|kind| kind.list).filter(|list| *list != subjects::LIST);
+    let unlisted = Vec::from_iter(lists.filter(|list| !files.has_list(list))).join(", ");
+    if !unlisted.is_empty() {
+        notice(&format!("--prune keeps all {unlisted}, because the files have no such list"));
     }
-
-    /// Returns the response of `/v1/apply`, with the number of flows.
-    fn save(&self, server: &Server, files: &Files) -> Result<Response> {
-        let of_subjects = self.subjects.send(server, true)?;
-        describe(&of_subjects.changes, "").iter().for_each(|line| notice(line));
-        // The requests below keep the state of an existing flow or mirror.
-        for (kind, entry) in &self.paused {
-            Change::new(kind, Action::Create, entry).send(server)?;
-        }
-        let mut answer = Response::default();
-        if let Some(body) = &self.body {
-            answer = match &self.singly {
-                Some(singly) => singly.save(server)?,
-                None => read(
-                    &server.ask("POST", PATH, JSON, body).map_err(|error| files.locate(error))?,
-                )?,
-            };
-            describe(&answer.changes, "").iter().for_each(|line| notice(line));
-            change::print_warnings(&answer.warnings);
-        }
-        answer.changes.splice(0..0, of_subjects.changes);
-        if let Some(count) = self.flows.save(server)? {
-            answer.applied.0.insert("flows".to_owned(), count);
-        }
-        Ok(answer)
-    }
-}
-
-/// The flows and mirrors in the list `createPaused` that do not exist yet. A switched mirror is removed from the files
-/// instead, because it would overwrite the cluster that took over.
-fn new_and_paused(
-    server: &Server,
-    files: &mut Files,
-    wanted: &Lists,
-) -> Result<Vec<(&'static Kind, Entry)>> {
-    let mut paused = Vec::new();
-    for item in Vec::from_iter(files.entries(CREATE_PAUSED).cloned()) {
-        let mut kinds = KINDS.iter().filter(|kind| kind.form == Form::Definition);
-        let Some((kind, name)) = kinds.find_map(|it| Some((it, item[it.name].as_str()?))) else {
-            bail!("each entry of `{CREATE_PAUSED}` must be `flow: NAME` or `mirror: NAME`");
-        };
-        let noun = kind.name;
-        let is_switched = noun == "mirror" && item["switched"] == true;
-        let count = item.as_object().map_or(0, |it| it.len()) - usize::from(is_switched);
-        ensure!(
-            count == 1,
-            "the entry of `{CREATE_PAUSED}` for the {noun} `{name}` must have only one field"
+    if files.has_list(subjects::LIST) {
+        notice(
+            "--prune keeps all subjects, because producers register them too; use `ferromq schema delete --subject`",
         );
-        let entry = wanted.get(kind.list, name);
-        let entry = entry.with_context(|| {
-            format!("`{CREATE_PAUSED}` names the {noun} `{name}`, which the files lack")
-        })?;
-        if server.existing(&kind.path(&entry.fields))?.is_some() {
-            continue;
-        }
-
-        if is_switched {
-            notice(&format!(
-                "the mirror `{name}` is not created, because it was promoted or failed over before the export"
-            ));
-            files.remove(kind, name);
-        } else {
-            notice(&format!(
-                "the new {noun} `{name}` is paused at first; `ferromq {noun} resume {name}` starts it"
-            ));
-            paused.push((kind, Entry { paused: true, ..entry.clone() }));
-        }
     }
-    Ok(paused)
+
+    let is_of_brokers = |name: &str| KINDS.iter().any(|it| it.name == name && it.is_of_brokers());
+    planned.in_use.iter().filter(|it| !is_of_brokers(&it.id.kind)).for_each(brokers::report_kept);
 }
 
-fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
-    let progress = Progress::start("deleting resources");
-    for (at, deletion) in deletions.iter().enumerate() {
-        progress.set(at as u64, Some(deletions.len() as u64));
-        deletion.send(server)?;
-        notice(&format!("{} `{}` deleted", deletion.kind.name, deletion.name()));
+fn report_saved(server: &Server, saved: &Response) -> Result<()> {
+    for change in &saved.changes {
+        let lines = describe(change, "");
+        if change.kind != "flow" || change.change == Action::Delete {
+            lines.iter().for_each(|line| notice(line));
+        } else if server.out.format().is_for_people() {
+            lines.iter().take(1).try_for_each(|line| say(line))?;
+        }
     }
+    change::print_warnings(&saved.warnings);
     Ok(())
+}
+
+/// Adds the lists of brokers to the counts of a proxy.
+fn counts(files: &Files, Counts(mut counts): Counts, brokers: Option<&BrokerChanges>) -> Counts {
+    if !files.have_bridge_lists() {
+        counts.retain(|_, count| *count > 0);
+    }
+    let is_counted = |kind: &&Kind| kind.is_of_brokers() || kind.list == subjects::LIST;
+    for kind in KINDS.iter().filter(is_counted).filter(|kind| files.has_list(kind.list)) {
+        let skipped =
+            brokers.filter(|_| kind.list == "users").map_or(0, BrokerChanges::skipped_users);
+        counts
+            .insert(kind.list.to_owned(), files.entries(kind.list).count().saturating_sub(skipped));
+    }
+    Counts(counts)
 }
 
 /// The number of applied resources of each kind.
@@ -351,62 +236,52 @@ fn summary(applied: &Counts) -> String {
     format!("applied: {}", Vec::from_iter(COUNTS.split(' ').filter_map(part)).join(", "))
 }
 
-/// A line for each resource that changes, followed by the fields that differ.
-pub(super) fn describe(changes: &[apply::Change], tense: &str) -> Vec<String> {
-    let mut lines = Vec::new();
-    for apply::Change { kind, name, change, before, after } in changes {
-        let verb = match change {
-            apply::Action::Create => "created",
-            apply::Action::Update => "updated",
-            apply::Action::Delete => "deleted",
-            apply::Action::None => continue,
-        };
-        lines.push(format!("{kind} `{name}` {tense}{verb}"));
+/// A line for a resource that changes, followed by the fields that differ. A flow always has a line.
+pub(super) fn describe(change: &Change, tense: &str) -> Vec<String> {
+    let Change { kind, name, before, after, .. } = change;
+    let verb = match change.change {
+        Action::Create => format!("{tense}created"),
+        Action::Update => format!("{tense}updated"),
+        Action::Delete => format!("{tense}deleted"),
+        Action::None if kind == "flow" => "unchanged".to_owned(),
+        Action::None => return Vec::new(),
+    };
+    let state = if change.discards_state { ", with empty state" } else { "" };
+    let mut lines = vec![format!("{kind} `{name}` {verb}{state}")];
 
-        if *change == apply::Action::Update {
-            let [before, after] =
-                [before, after].map(|side| words::shown(kind, &side.clone().unwrap_or_default()));
-            let fields = diff::lines(&before, &after);
-            lines.extend(if fields.is_empty() {
-                vec!["  a secret differs".to_owned()]
-            } else {
-                fields
-            });
-        }
+    if let (Some(before), Some(after)) = (before, after) {
+        let fields = diff::lines(&words::shown(kind, before), &words::shown(kind, after));
+        let is_secret = fields.is_empty() && kind != "flow";
+        lines.extend(fields);
+        lines.extend(is_secret.then(|| "  a secret differs".to_owned()));
     }
     lines
 }
 
-fn dry_run(planned: &[apply::Change], of_flows: Vec<String>, deleted: &[apply::Change]) -> DryRun {
-    let mut details =
-        [describe(planned, "would be "), of_flows, describe(deleted, "would be ")].concat();
-    details = details.iter().map(|line| names::shown(line)).collect();
-    let count =
-        |verb: &str| details.iter().filter(|it| it.contains(&format!("` would be {verb}"))).count();
-    let [created, updated, deleted] = ["created", "updated", "deleted"].map(count);
+fn dry_run(changes: &[Change]) -> DryRun {
+    let lines = changes.iter().flat_map(|change| describe(change, "would be "));
+    let details = lines.map(|line| names::shown(&line)).collect();
+    let count = |action| changes.iter().filter(|it| it.change == action).count();
+    let [created, updated, deleted] = [Action::Create, Action::Update, Action::Delete].map(count);
     let action = format!("create {created}, update {updated} and delete {deleted} resources");
     DryRun { action, details }
 }
 
-/// Asks once for the deletions, the hazards and all data that would be dropped. Returns the deletions.
+/// Asks once for the deletions, the hazards and all data that would be dropped.
 fn confirm_plan(
     common: &Common,
-    losses: &[String],
-    pruning: &Pruning<'_>,
+    planned: &Response,
+    of_brokers: &[Change],
     brokers: Option<&BrokerChanges>,
-) -> Result<Vec<apply::Change>> {
-    let deletion = |kind: &str, name| apply::Change::plain(kind, name, apply::Action::Delete);
-    let mut deleted =
-        Vec::from_iter(pruning.deletions.iter().map(|it| deletion(it.kind.name, it.name())));
-    let mut losses = [losses, &pruning.losses].concat();
+) -> Result<()> {
+    let all = planned.changes.iter().chain(of_brokers);
+    let deleted = Vec::from_iter(all.filter(|it| it.change == Action::Delete));
+    let mut losses = planned.losses.clone();
+    losses.extend(brokers.map(BrokerChanges::losses).unwrap_or_default());
+
     let mut actions = Vec::new();
-    if let Some(brokers) = brokers {
-        deleted
-            .extend(brokers.deletions.iter().map(|it| deletion(&it.kind.name(), it.name.clone())));
-        losses.extend(brokers.losses());
-    }
     if !deleted.is_empty() && !common.dry_run {
-        for apply::Change { kind, name, .. } in &deleted {
+        for Change { kind, name, .. } in &deleted {
             notice(&format!("{kind} `{name}` is not in the files"));
         }
         actions.push(format!("delete these {} resources", deleted.len()));
@@ -414,8 +289,7 @@ fn confirm_plan(
     if !losses.is_empty() {
         actions.push(format!("drop {}", losses.join(", ")));
     }
-    confirm(common, &actions, brokers.map_or(&[], |it| &it.plan.hazards))?;
-    Ok(deleted)
+    confirm(common, &actions, brokers.map_or(&[], |it| &it.plan.hazards))
 }
 
 /// Asks for confirmation of destructive actions and hazards. A dry run and `--yes` print them instead.
@@ -427,33 +301,6 @@ fn confirm(common: &Common, actions: &[String], hazards: &[Hazard]) -> Result<()
         notice(&format!("warning: this change will {warning}"));
     }
     common.guard(action.as_deref(), hazards)?;
-    Ok(())
-}
-
-/// Warns about the paused and disabled rules that the files would enable.
-fn warn_of_enabled_rules(server: &Server, files: &Files) -> Result<()> {
-    let mut by_bus: HashMap<&str, HashMap<String, State>> = HashMap::new();
-    let mut resumed = Vec::new();
-    for rule in files.entries("rules") {
-        let bus = rule["bus"].as_str().unwrap_or(DEFAULT_BUS);
-        let name = text(&rule["name"]);
-        if !by_bus.contains_key(bus) {
-            let listed = server.existing(&format!("/v1/buses/{}/rules", encoded(bus)))?;
-            let listed = listed.as_ref().map(read::<RuleList>).transpose()?;
-            let stored = listed.into_iter().flat_map(|list| list.rules);
-            by_bus.insert(bus, stored.map(|rule| (rule.name, rule.state)).collect());
-        }
-        let Some(&before) = by_bus[bus].get(&name) else { continue };
-        if before != State::Enabled && rule["state"].is_null() {
-            resumed.push(format!("{name} ({})", print::words(before)));
-        }
-    }
-    if !resumed.is_empty() {
-        notice(&format!(
-            "warning: the file has no `state` for these rules, so applying the file enables them: {}",
-            resumed.join(", ")
-        ));
-    }
     Ok(())
 }
 

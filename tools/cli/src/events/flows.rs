@@ -1,10 +1,10 @@
 //! `ferromq flow`: its subcommands, and those of them that change a flow.
 
 mod alter;
-pub(super) mod apply;
 mod copies;
 mod draft;
 pub(crate) mod exact;
+pub(super) mod mistakes;
 mod show;
 
 use admin::text::counted;

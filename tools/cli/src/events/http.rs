@@ -16,8 +16,12 @@ use rustls::{ClientConfig, RootCertStore};
 
 use crate::failure::Failure;
 
+pub(super) const APPLY_PATH: &str = "/v1/apply";
+
 /// How long a proxy may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a manifest, whose definitions a proxy saves one after another.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The characters that are escaped in a path segment or a query value: all but the unreserved ones of RFC 3986.
 const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The characters that are escaped in a whole path with its query. Delimiters and existing escapes are kept.
@@ -67,6 +71,9 @@ impl Endpoint<'_> {
         let exchange = || {
             let tls = self.tls.as_ref().map(Connector::client_config);
             let mut request = client(tls, &url)?.request(method, url);
+            if path.starts_with(APPLY_PATH) {
+                request = request.timeout(APPLY_TIMEOUT);
+            }
             if let Some((name, secret)) = &self.user {
                 request = request.basic_auth(name, Some(secret));
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use api_types::apply::CREATE_PAUSED;
 use json::node::{self, Node};
 use json::yaml;
 use serde_json::Value;
@@ -13,7 +14,6 @@ use super::flags::json_of;
 use super::format_files;
 use super::print::list;
 use crate::migration;
-use crate::resources::snapshot::CREATE_PAUSED;
 
 #[derive(Debug)]
 pub(super) struct File {
@@ -46,6 +46,7 @@ impl File {
     pub(super) fn retain_lists(&mut self, is_kept: &dyn Fn(&str) -> bool) {
         let Some(lists) = self.lists.as_object_mut() else { return };
         lists.retain(|key, _| is_kept(key));
+        self.is_edited = true;
         if lists.is_empty() {
             lists.insert(CREATE_PAUSED.to_owned(), Value::Array(Vec::new()));
         }

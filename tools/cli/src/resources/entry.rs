@@ -53,7 +53,7 @@ impl Entry {
     }
 
     /// The bus of a resource, or of the channel of a declaration.
-    pub(crate) fn bus(&self) -> Option<&str> {
+    fn bus(&self) -> Option<&str> {
         self.fields["bus"]
             .as_str()
             .or_else(|| self.fields["channel"].as_str()?.strip_prefix("bus:"))
@@ -65,24 +65,9 @@ impl Entry {
         Some(format!("{}/{name}", self.bus()?))
     }
 
-    /// If this is a webhook source with masked secrets, the command that creates it.
-    pub(crate) fn secret_command(&self) -> Option<String> {
-        let verify = &self.fields["verify"];
-        let mut flags = String::new();
-        for (field, flag) in
-            [("secret", "--secret-file"), ("encryptionKey", "--encryption-key-file")]
-        {
-            if verify[field] == HIDDEN {
-                flags += &format!(" {flag} FILE");
-            }
-        }
-        let kind = verify["type"].as_str().filter(|_| !flags.is_empty())?;
-        if let Some(header) = verify["header"].as_str() {
-            flags += &format!(" --header {header}");
-        }
-        let name = self.fields["name"].as_str()?;
-        let bus = self.bus().unwrap_or("default");
-        Some(format!("ferromq event webhook create {name} --bus {bus} --verify {kind}{flags}"))
+    /// Whether this is a webhook source with masks in place of its secrets.
+    pub(crate) fn has_masked_secret(&self) -> bool {
+        ["secret", "encryptionKey"].iter().any(|field| self.fields["verify"][field] == HIDDEN)
     }
 }
 
@@ -93,10 +78,6 @@ pub(crate) struct Lists(pub(crate) BTreeMap<&'static str, BTreeMap<String, Entry
 impl Lists {
     pub(crate) fn insert(&mut self, kind: &Kind, entry: Entry) {
         self.0.entry(kind.list).or_default().insert(kind.name_of(&entry.fields), entry);
-    }
-
-    pub(crate) fn has(&self, list: &str) -> bool {
-        self.0.contains_key(list)
     }
 
     pub(crate) fn get(&self, list: &str, name: &str) -> Option<&Entry> {

@@ -19,22 +19,15 @@ const PROXY: Kind = Kind {
     key: None,
     form: Form::Fields,
     maintained: MAINTAINED,
-    keeps_order: false,
-    is_referred: false,
     has_details: false,
     permission: None,
 };
 const OF_BUS: Kind = Kind { place: Place::Bus, identity: &["bus", "name"], ..PROXY };
 const RUNNING: Kind = Kind { form: Form::Definition, maintained: &[], ..PROXY };
-const CATALOG: Kind = Kind {
-    place: Place::Catalog,
-    form: Form::Declaration,
-    maintained: &["revision"],
-    keeps_order: true,
-    ..PROXY
-};
+const CATALOG: Kind =
+    Kind { place: Place::Catalog, form: Form::Declaration, maintained: &["revision"], ..PROXY };
 
-/// The kinds in the order of saving. A resource refers only to those of earlier kinds, so deletions go backwards.
+/// The kinds in the order of an export. A resource refers only to those of earlier kinds.
 #[rustfmt::skip]
 pub(crate) static KINDS: [Kind; 19] = [
     Kind { name: "topic", list: "topics", place: Place::Brokers(setup::Kind::Topic), ..BROKERS },
@@ -42,16 +35,16 @@ pub(crate) static KINDS: [Kind; 19] = [
     Kind { name: "user", list: "users", place: Place::Brokers(setup::Kind::User), ..BROKERS },
     Kind { name: "role", list: "roles", place: Place::Brokers(setup::Kind::Role), ..BROKERS },
     Kind { name: "quota", list: "quotas", place: Place::Brokers(setup::Kind::Quota), ..BROKERS },
-    Kind { name: "bus", list: "buses", is_referred: true, ..PROXY },
-    Kind { name: "connection", list: "connections", form: Form::Absent, is_referred: true, ..PROXY },
-    Kind { name: "destination", list: "destinations", is_referred: true, ..PROXY },
+    Kind { name: "bus", list: "buses", ..PROXY },
+    Kind { name: "connection", list: "connections", form: Form::Absent, ..PROXY },
+    Kind { name: "destination", list: "destinations", ..PROXY },
     Kind { name: "subject", list: "subjects", has_details: true, ..PROXY },
-    Kind { name: "schema", list: "schemas", identity: &["bus", "type"], keeps_order: true, has_details: true, is_referred: true,
+    Kind { name: "schema", list: "schemas", identity: &["bus", "type"], has_details: true,
         maintained: &["createdMs", "id", "modifiedMs", "version", "versions"], permission: Some("to read their bus"), ..OF_BUS },
     Kind { name: "rule", list: "rules", ..OF_BUS },
     Kind { name: "webhook", list: "webhooks", ..OF_BUS },
     Kind { name: "archive", list: "archives", key: Some(&["bus", "name"]), ..PROXY },
-    Kind { name: "flow", list: "flows", keeps_order: true, ..RUNNING },
+    Kind { name: "flow", list: "flows", ..RUNNING },
     Kind { name: "mirror", list: "mirrors", ..RUNNING },
     Kind { name: "team", list: "teams", ..CATALOG },
     Kind { name: "service", list: "services", ..CATALOG },
@@ -73,17 +66,13 @@ pub(crate) struct Kind {
     pub(crate) form: Form,
     /// The fields that a file omits, because a proxy sets them.
     pub(crate) maintained: &'static [&'static str],
-    /// Whether the order of keys is part of a definition.
-    pub(crate) keeps_order: bool,
-    /// Whether a proxy refuses to delete such a resource while another one uses it.
-    pub(crate) is_referred: bool,
     /// Whether each resource has fields that its list omits.
     pub(crate) has_details: bool,
     /// The permission without which an export omits the kind instead of failing.
     pub(crate) permission: Option<&'static str>,
 }
 
-/// The place where the resources of a kind are listed, saved and deleted.
+/// The place where the resources of a kind are listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     /// The crate `admin` plans the changes.
@@ -92,7 +81,7 @@ pub(crate) enum Place {
     Proxy,
     /// `/v1/buses/BUS/LIST/NAME`.
     Bus,
-    /// `/v1/catalog/LIST`.
+    /// `/v1/catalog/declarations`.
     Catalog,
 }
 
@@ -141,17 +130,12 @@ impl Kind {
         if self.form == Form::Declaration { format!("{}/{key}", self.name) } else { key }
     }
 
-    /// The path that reads and deletes a resource.
+    /// The path of a resource that [has details](Self::has_details).
     pub(crate) fn path(&self, resource: &Value) -> String {
         let names = Vec::from_iter(values(self.identity, resource).iter().map(|it| encoded(it)));
         match self.place {
             Place::Bus => format!("/v1/buses/{}/{}/{}", names[0], self.list, names[1]),
-            Place::Catalog => {
-                let query =
-                    self.identity.iter().zip(names).map(|(it, name)| format!("{it}={name}"));
-                format!("/v1/catalog/{}?{}", self.list, Vec::from_iter(query).join("&"))
-            }
-            Place::Proxy | Place::Brokers(_) => format!("/v1/{}/{}", self.list, names[0]),
+            _ => format!("/v1/{}/{}", self.list, names[0]),
         }
     }
 }

@@ -3,6 +3,7 @@
 use admin::retention::RetentionTime;
 use admin::setup::Setup;
 use anyhow::{Context as _, Result};
+use api_types::apply::CREATE_PAUSED;
 use events::rule::DEFAULT_BUS;
 use json::node::{self, Node};
 use json::scan;
@@ -13,9 +14,6 @@ use serde_json::json;
 use super::entry::{Entry, Lists, member};
 use super::kind::{Form, KINDS, Kind};
 use super::words;
-
-/// The list of a manifest that names the flows and mirrors that `apply` creates paused.
-pub(crate) const CREATE_PAUSED: &str = "createPaused";
 
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {

@@ -1,11 +1,11 @@
-//! Lists the resources that a proxy has stored.
+//! Lists the resources that a proxy has stored, for an export.
 
 use std::collections::HashMap;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use super::change::concurrently;
+use super::concurrent::concurrently;
 use super::entry::{Entry, Lists, elements, member};
 use super::kind::{Form, KINDS, Kind, Place};
 use super::subjects;
@@ -14,20 +14,9 @@ use crate::events::print::{list, text};
 use crate::events::server::{Server, encoded, has_status};
 use crate::terminal::notice;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// Whole definitions are needed. Unreadable records are left out with a warning.
-    Transfer,
-    /// Only names and references are needed, and also the names of unreadable records.
-    Prune,
-}
-
-/// Lists the resources of the selected kinds, and the buses if one of these kinds belongs to buses.
-pub(crate) fn load(
-    server: &Server,
-    purpose: Purpose,
-    is_selected: &dyn Fn(&Kind) -> bool,
-) -> Result<Lists> {
+/// Lists the resources of the selected kinds, and the buses if one of these kinds belongs to buses. Unreadable
+/// records are left out with a warning.
+pub(crate) fn load(server: &Server, is_selected: &dyn Fn(&Kind) -> bool) -> Result<Lists> {
     let needs_buses = KINDS.iter().any(|kind| kind.place == Place::Bus && is_selected(kind));
     let needs_subjects = KINDS.iter().any(|kind| kind.name == "schema" && is_selected(kind));
     // All declarations come in one response.
@@ -49,7 +38,7 @@ pub(crate) fn load(
         paths.reverse();
         while let Some(path) = paths.pop() {
             if !responses.contains_key(&path) {
-                responses.insert(path.clone(), get(server, kind, &path, purpose)?);
+                responses.insert(path.clone(), get(server, kind, &path)?);
             }
             let Some(response) = &responses[&path] else { continue };
             paths.extend(
@@ -57,7 +46,7 @@ pub(crate) fn load(
                     .as_str()
                     .map(|it| format!("/v1/{}?limit=1000&after={}", kind.list, encoded(it))),
             );
-            for entry in entries(server, kind, response, purpose)? {
+            for entry in entries(server, kind, response)? {
                 lists.insert(kind, entry);
             }
         }
@@ -66,8 +55,7 @@ pub(crate) fn load(
     Ok(lists)
 }
 
-fn get(server: &Server, kind: &Kind, path: &str, purpose: Purpose) -> Result<Option<Response>> {
-    let is_transfer = purpose == Purpose::Transfer;
+fn get(server: &Server, kind: &Kind, path: &str) -> Result<Option<Response>> {
     let mut response = exact::send(server, "GET", path, "");
     let is_refused = response.as_ref().is_err_and(|error| has_status(error, &[403]));
     if is_refused && kind.place == Place::Proxy && kind.list != subjects::LIST {
@@ -78,7 +66,7 @@ fn get(server: &Server, kind: &Kind, path: &str, purpose: Purpose) -> Result<Opt
     match (response, kind.permission) {
         // A proxy can run without the catalogue.
         (Err(error), _) if has_status(&error, &[404]) && kind.place == Place::Catalog => Ok(None),
-        (Err(error), Some(permission)) if has_status(&error, &[403]) && is_transfer => {
+        (Err(error), Some(permission)) if has_status(&error, &[403]) => {
             let list = kind.list;
             notice(&format!(
                 "warning: {list} are left out, because you lack the permission {permission}"
@@ -87,20 +75,13 @@ fn get(server: &Server, kind: &Kind, path: &str, purpose: Purpose) -> Result<Opt
         }
         (response, _) => {
             let response = response?;
-            if is_transfer {
-                warn_of_unreadable(&response.value);
-            }
+            warn_of_unreadable(&response.value);
             Ok(Some(response))
         }
     }
 }
 
-fn entries(
-    server: &Server,
-    kind: &Kind,
-    response: &Response,
-    purpose: Purpose,
-) -> Result<Vec<Entry>> {
+fn entries(server: &Server, kind: &Kind, response: &Response) -> Result<Vec<Entry>> {
     let Response { text: json, value } = response;
     let key = if kind.list == subjects::LIST { "items" } else { kind.list };
     let is_listed = value[key].is_array() || kind.place == Place::Catalog && value.is_object();
@@ -109,26 +90,19 @@ fn entries(
     let entry = |&(json, item): &(&str, &Value)| {
         if kind.form == Form::Definition {
             let definition = member(json, "definition").filter(|it| it.starts_with('{'));
-            let empty = (purpose == Purpose::Prune).then_some("{}");
-            let definition = definition.or(empty);
             let definition = definition.context("the proxy's response has no definition")?;
             let paused = item["paused"] == true || item["phase"] == "paused";
             let switched = !paused && item["phase"].as_str().is_some_and(|it| it != "running");
             let entry = Entry::named(kind.identity, &kind.name_of(item), definition)?;
             return Ok(Entry { paused, switched, ..entry });
         }
-        let whole = match kind.has_details && purpose == Purpose::Transfer {
+        let whole = match kind.has_details {
             true => Entry::new(&exact::send(server, "GET", &kind.path(item), "")?.text)?,
             false => Entry::new(json)?,
         };
         Entry::new(&whole.without(kind.maintained))
     };
-    let mut entries = concurrently(&listed, &entry)?;
-    let unreadable = list(&value["unreadable"]).filter(|_| purpose == Purpose::Prune);
-    for record in unreadable.filter(|it| it["kind"] == kind.name) {
-        entries.push(Entry::named(kind.identity, &text(&record["name"]), "{}")?);
-    }
-    Ok(entries)
+    concurrently(&listed, &entry)
 }
 
 /// Warns about the stored records that an answer lacks.

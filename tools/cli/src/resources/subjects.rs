@@ -1,4 +1,4 @@
-//! The subjects of the schema registry in exports and manifests. They go to `/v1/apply` in requests of their own.
+//! The subjects of the schema registry in exports and manifests.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -17,7 +17,7 @@ use crate::terminal::notice;
 pub(crate) const LIST: &str = "subjects";
 /// The subjects of one request, apart from those that they refer to. The proxy must save them within the timeout.
 const BATCH_SUBJECTS: usize = 200;
-/// A proxy accepts manifests of 4 MiB.
+/// The bytes of one request.
 const BATCH_BYTES: usize = 3 << 20;
 
 /// The entries of `schemas` and `types` that set the schema of a subject, each with the fields that it can set.
@@ -34,7 +34,7 @@ fn counterparts<'a>(
 }
 
 /// `bus` or `topic`, and the name that the subject has in `schemas`.
-pub(super) fn key_of(subject: &str) -> (&str, String) {
+fn key_of(subject: &str) -> (&str, String) {
     match Vec::from_iter(subject.splitn(3, ':'))[..] {
         [channel @ ("bus" | "topic"), name, kind] => (channel, format!("{name}/{kind}")),
         _ => ("bus", format!("{}/{subject}", events::rule::DEFAULT_BUS)),
@@ -98,25 +98,34 @@ pub(super) fn remove_repetitions(lists: &mut Lists) -> Result<()> {
     Ok(())
 }
 
-/// The bodies that save subjects. Each has whether it includes the subjects that it refers to.
+/// The subjects of a user's files in the order of saving. Fails if another list contradicts one of them.
+pub(crate) fn in_order(wanted: &Lists) -> Result<Vec<&Entry>> {
+    for (name, entry) in wanted.of(LIST) {
+        for (other, fields) in counterparts(wanted, name) {
+            for &field in fields {
+                let own = &entry.fields[field];
+                let other = &other.fields[field];
+                ensure!(
+                    own.is_null() || other.is_null() || own == other,
+                    "`{field}` of the subject `{name}` is also set under `schemas` or `types`; remove one of the two"
+                );
+            }
+        }
+    }
+
+    let mut names = Vec::from_iter(wanted.of(LIST).map(|it| it.0.as_str()));
+    // The defaults apply to the other subjects.
+    names.sort_by_key(|it| *it != "__GLOBAL");
+    Ok(with_referenced(wanted, &names))
+}
+
+/// The bodies that import a registry. Each has whether it includes the subjects that it refers to.
 #[derive(Debug, Default)]
 pub(crate) struct Requests(Vec<(String, bool)>);
 
 impl Requests {
     /// The requests for the subjects of `wanted` that differ from those of `stored`.
     pub(crate) fn new(wanted: &Lists, stored: &Lists) -> Result<Self> {
-        for (name, entry) in wanted.of(LIST) {
-            for (other, fields) in counterparts(wanted, name) {
-                for &field in fields {
-                    let own = &entry.fields[field];
-                    let other = &other.fields[field];
-                    ensure!(
-                        own.is_null() || other.is_null() || own == other,
-                        "`{field}` of the subject `{name}` is also set under `schemas` or `types`; remove one of the two"
-                    );
-                }
-            }
-        }
         let changed = wanted
             .of(LIST)
             .filter(|(name, new)| stored.get(LIST, name).is_none_or(|it| it.fields != new.fields));

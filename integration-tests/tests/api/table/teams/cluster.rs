@@ -22,7 +22,7 @@ pub(super) const OWN: &str = "adverts";
 pub(super) const FOREIGN: &str = "payroll";
 /// A user with the base `reader` for the names of [`OWN`].
 pub(super) const READER: &str = "adverts-reader";
-const SECRET: &str = "sesame";
+pub(super) const SECRET: &str = "sesame";
 
 const MANIFEST: &str = "
 roles:

@@ -41,13 +41,13 @@ pub(crate) struct Options {
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "FlowChange")]
 pub(crate) struct Outcome {
-    name: String,
-    change: Change,
-    paused: bool,
-    discards_state: bool,
+    pub(crate) name: String,
+    pub(crate) change: Change,
+    pub(crate) paused: bool,
+    pub(crate) discards_state: bool,
     discards_positions: bool,
     /// The undelivered events and the positions that the change drops.
-    losses: Vec<String>,
+    pub(crate) losses: Vec<String>,
     warnings: Vec<String>,
     /// The requests for snapshots that fill new copies.
     #[serde(skip)]
@@ -64,7 +64,7 @@ impl Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "FlowChangeKind")]
-enum Change {
+pub(crate) enum Change {
     Create,
     Update,
     None,

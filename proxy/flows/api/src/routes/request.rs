@@ -122,6 +122,11 @@ fn named(mut node: Node, name: &str) -> Result<Definition> {
     Ok(definition)
 }
 
+/// The definition in one entry of a manifest.
+pub(crate) fn entry(entry: &[u8]) -> Result<Definition> {
+    Definition::from_user(parse(entry)?).map_err(invalid)
+}
+
 /// The definitions in the list `flows` of a manifest.
 pub(crate) fn definitions(body: &[u8]) -> Result<Vec<Definition>> {
     let manifest = parse(body)?;

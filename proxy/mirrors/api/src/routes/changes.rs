@@ -94,10 +94,17 @@ pub(super) async fn save_all(
 }
 
 pub(super) async fn delete(mirrors: Arc<Mirrors>, call: Call) -> Result<Deleted<MirrorLosses>> {
-    let name = call.param("mirror");
+    delete_named(mirrors, call.param("mirror"), call.dry_run).await
+}
+
+pub(crate) async fn delete_named(
+    mirrors: Arc<Mirrors>,
+    name: &str,
+    dry_run: bool,
+) -> Result<Deleted<MirrorLosses>> {
     let slot = mirrors.store.read(name)?;
     let record = slot.record.as_ref().ok_or_else(|| Error::no_such("mirror", name))?;
-    if call.dry_run {
+    if dry_run {
         let losses = losses(&mirrors, name, record).await;
         return Ok(Deleted::DryRun(MirrorLosses { losses, warnings: Vec::new() }));
     }

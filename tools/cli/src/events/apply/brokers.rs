@@ -10,6 +10,7 @@ use admin::setup::{self, Group, Setup};
 use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
 use api_types::apply;
+use api_types::dependents::InUse;
 use events::unknown;
 use protocol::attributes::RESERVE_TIME;
 use schemars::JsonSchema;
@@ -22,7 +23,6 @@ use crate::manage::readers::rule_out_archives;
 use crate::names;
 use crate::progress::Progress;
 use crate::resources::kind::{KINDS, Place};
-use crate::resources::prune::{Pruning, keeps_own_user};
 use crate::resources::words::{self, RoleWords, TopicWords, UserWords};
 use crate::target::Target;
 use crate::terminal::{notice, report};
@@ -99,23 +99,25 @@ fn warn_of_reserve_times(plan: &ImportPlan, explicit: &[String]) {
 pub(super) struct BrokerChanges {
     /// The plan without its deletions, which wait until the resources of proxies are deleted.
     pub(super) plan: ImportPlan,
-    pub(super) deletions: Vec<Change>,
+    deletions: Vec<Change>,
     passwords: PasswordPlan,
 }
 
 impl BrokerChanges {
-    /// `own` is the caller's user.
+    /// `in_use` has the topics and groups that definitions name, and `own` is the caller's user.
     pub(super) async fn plan(
         admin: &Admin,
         (files, desired): (&Files, Setup),
         options: ImportOptions,
-        (pruning, own): (&Pruning<'_>, Option<&str>),
+        (in_use, own): (&[InUse], Option<&str>),
     ) -> Result<Self> {
         let listed = Vec::from_iter(KINDS.iter().filter(|kind| files.has_list(kind.list)));
         let keeps = |kind: setup::Kind, name: &str| {
             let row = listed.iter().find(|it| it.place == Place::Brokers(kind));
             row.is_none_or(|it| {
-                pruning.keeps_used(it.name, name) || keeps_own_user(own, kind, name)
+                let used =
+                    in_use.iter().find(|used| used.id.kind == it.name && used.id.name == name);
+                used.inspect(|used| report_kept(used)).is_some() || keeps_own_user(own, kind, name)
             })
         };
         let with_retention = desired.topics.iter().filter(|(_, topic)| topic.retention.is_some());
@@ -186,6 +188,14 @@ impl BrokerChanges {
         changes.map(describe).collect()
     }
 
+    /// The deletions in the same form.
+    pub(super) fn deleted(&self) -> Vec<apply::Change> {
+        let describe = |Change { kind, name, .. }: &Change| {
+            apply::Change::plain(&kind.name(), name.clone(), apply::Action::Delete)
+        };
+        self.deletions.iter().map(describe).collect()
+    }
+
     /// A change for each existing user that differs only in its password.
     fn password_changes(&self) -> Vec<Change> {
         let ImportPlan { desired, current, .. } = &self.plan;
@@ -225,6 +235,26 @@ impl BrokerChanges {
             .for_each(|it| notice(&format!("{} `{}` deleted", it.kind.name(), it.name)));
         Ok(Box::pin(self.passwords.apply_own(&self.plan.desired)).await?)
     }
+}
+
+pub(super) fn report_kept(used: &InUse) {
+    notice(&format!("--prune keeps the {} `{}`, because {used}", used.id.kind, used.id.name));
+}
+
+/// Whether this is the caller's own user, without which the rest of the command would fail. Prints a notice if so.
+/// The role `admin` is kept for the same reason, and `blocked` because its deletion would grant access.
+fn keeps_own_user(own: Option<&str>, kind: setup::Kind, name: &str) -> bool {
+    if kind == setup::Kind::Role && [auth::role::ADMIN, auth::role::BLOCKED].contains(&name) {
+        notice(&format!(
+            "--prune keeps the members of the role `{name}`; list the role in the file to change them"
+        ));
+        return true;
+    }
+    let is_own = kind == setup::Kind::User && own == Some(name);
+    if is_own {
+        notice(&format!("--prune keeps the user `{name}`, because you are signed in as this user"));
+    }
+    is_own
 }
 
 /// The new users that have no password.

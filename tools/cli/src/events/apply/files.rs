@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use api_types::apply::CREATE_PAUSED;
 use auth::Secret;
 use protocol::spelling::closest;
 use serde_json::Value;
 
 use crate::events::flags::read_text;
-use crate::events::flows::apply::without_flows;
+use crate::events::flows::mistakes;
 use crate::events::manifest::File;
 use crate::events::print::list;
 use crate::events::schema::file::format_of;
 use crate::failure::Failure;
 use crate::resources::entry::{Entry, Lists, elements};
-use crate::resources::kind::{Form, KINDS, Kind};
-use crate::resources::snapshot::CREATE_PAUSED;
+use crate::resources::kind::{KINDS, Kind};
 use crate::resources::subjects;
 use crate::resources::words::PASSWORD_FILE;
 use crate::secret;
@@ -82,19 +82,6 @@ impl Files {
         }
     }
 
-    /// Whether each list for `/v1/apply` has a kind whose resources can also be compared and saved one by one.
-    pub(super) fn are_divisible(&self) -> bool {
-        let is_divisible = |(key, entries): (&String, &Value)| {
-            let is_known = Kind::of_list(key).is_some_and(|kind| kind.form != Form::Absent);
-            let is_entry = |entry: &Value| entry.is_object() || entry.is_null();
-            let is_list = entries.as_array().is_some_and(|entries| entries.iter().all(is_entry));
-            !is_for_route(key) || is_known && is_list
-        };
-        self.0
-            .iter()
-            .all(|file| file.lists.as_object().is_some_and(|lists| lists.iter().all(is_divisible)))
-    }
-
     /// Whether a file lists this kind. A key without a value, as an empty template leaves it, is not a list.
     pub(super) fn has_list(&self, key: &str) -> bool {
         self.0.iter().any(|file| {
@@ -130,53 +117,47 @@ impl Files {
         Ok(passwords)
     }
 
-    /// The paths and texts of the files that have flows.
-    pub(super) fn with_flows(&self) -> impl Iterator<Item = (&Path, &str)> {
-        let files = self.0.iter().filter(|file| list(&file.lists["flows"]).next().is_some());
-        files.map(|file| (file.path.as_path(), file.text.as_str()))
-    }
+    /// The subjects in the order of saving, with the contents of their schema files.
+    fn subjects(&self) -> Result<Vec<String>> {
+        if self.entries(subjects::LIST).next().is_none() {
+            return Ok(Vec::new());
+        }
 
-    /// The lists that the files have, with the entries of the kinds that proxies hold.
-    pub(super) fn lists(&self) -> Result<Lists> {
         let mut lists = Lists::default();
-        for kind in KINDS.iter().filter(|kind| self.has_list(kind.list)) {
-            lists.0.insert(kind.list, BTreeMap::new());
-            if kind.list == subjects::LIST {
-                self.0.iter().try_for_each(|file| {
-                    add_subjects(file, kind, &mut lists)
-                        .with_context(|| format!("cannot read {}", file.path.display()))
-                })?;
-                continue;
-            }
-            let files = self.0.iter().filter(|_| !kind.is_of_brokers());
-            let texts = files.flat_map(|file| elements(&file.json, kind.list));
-            // A proxy reports the entries that are not objects.
-            texts.filter_map(|it| Entry::new(it).ok()).for_each(|entry| lists.insert(kind, entry));
-        }
-        Ok(lists)
-    }
-
-    /// Removes a resource from the files.
-    pub(super) fn remove(&mut self, kind: &Kind, name: &str) {
-        for file in &mut self.0 {
-            let Some(entries) = file.lists.get_mut(kind.list).and_then(Value::as_array_mut) else {
-                continue;
-            };
-            for entry in entries.iter_mut().filter(|it| kind.name_of(it) == name) {
-                // The other entries keep their positions, by which their text is found.
-                *entry = Value::Null;
-                file.is_edited = true;
+        for file in &self.0 {
+            for kind in &KINDS {
+                match kind.list {
+                    subjects::LIST => add_subjects(file, kind, &mut lists)
+                        .with_context(|| format!("cannot read {}", file.path.display()))?,
+                    // A proxy reports the entries that are not objects.
+                    "schemas" | "types" => elements(&file.json, kind.list)
+                        .filter_map(|text| Entry::new(text).ok())
+                        .for_each(|entry| lists.insert(kind, entry)),
+                    _ => {}
+                }
             }
         }
+        Ok(subjects::in_order(&lists)?.iter().map(|entry| entry.json.clone()).collect())
     }
 
-    /// Whether the route `/v1/apply` is needed. Only a super user may use it, and other users may still apply flows.
-    pub(super) fn need_route(&self) -> bool {
-        let is_separate = |file: &File| {
-            let lists = file.lists.as_object().filter(|lists| !lists.is_empty());
-            lists.is_some_and(|it| it.iter().all(|(key, it)| it.is_array() && !is_for_route(key)))
+    /// Whether the files have definitions that proxies hold.
+    pub(super) fn need_proxy(&self) -> bool {
+        self.have_bridge_lists()
+            || self.has_list("flows")
+            || self.has_list(subjects::LIST)
+            || self.entries(CREATE_PAUSED).next().is_some()
+    }
+
+    /// Whether the files have more for a proxy than flows and subjects. This includes a file that it will refuse.
+    pub(super) fn have_bridge_lists(&self) -> bool {
+        let is_other = |(key, entries): (&String, &Value)| {
+            let is_known = ["flows", subjects::LIST, CREATE_PAUSED].contains(&key.as_str());
+            entries.is_array() && (is_known || !is_for_proxy(key))
         };
-        !self.0.iter().all(is_separate)
+        let has_only_others = |file: &File| {
+            file.lists.as_object().is_some_and(|it| !it.is_empty() && it.iter().all(is_other))
+        };
+        !self.0.iter().all(has_only_others)
     }
 
     /// The text of a single JSON file that is sent as it is, so that the line numbers in the proxy's errors match.
@@ -185,16 +166,16 @@ impl Files {
             return None;
         };
         let mut keys = lists.as_object().into_iter().flat_map(|it| it.keys());
-        keys.all(|key| key == "flows" || is_for_route(key)).then_some(json)
+        keys.all(|key| is_for_proxy(key) && key != subjects::LIST).then_some(json)
     }
 
-    /// The body for the route `/v1/apply`.
+    /// The manifest for `/v1/apply`. It has an empty list only if a file has written one, because pruning deletes its kind.
     pub(super) fn body(&self) -> Result<String> {
         if let Some(json) = self.verbatim() {
-            return Ok(without_flows(json));
+            return Ok(json.to_owned());
         }
         let mut merged = BTreeMap::<&str, Vec<String>>::new();
-        for File { path, json, lists, is_edited, .. } in &self.0 {
+        for File { path, json, lists, .. } in &self.0 {
             let keys = lists.as_object().filter(|lists| lists.values().all(Value::is_array));
             let keys = keys.with_context(|| {
                 format!(
@@ -202,23 +183,30 @@ impl Files {
                     path.display()
                 )
             })?;
-            let written = json::scan::members(json.trim_start()).count();
+            let written = |key: &String| {
+                json::scan::members(json.trim_start()).filter(|it| it.has_key(key)).count()
+            };
             ensure!(
-                written <= keys.len(),
+                keys.keys().all(|key| written(key) <= 1),
                 "{} has the same key twice; merge its lists",
                 path.display()
             );
-            for (key, entries) in keys.iter().filter(|(key, _)| is_for_route(key)) {
-                let kept = elements(json, key).zip(list(entries));
-                let kept = kept.filter(|(_, entry)| !(*is_edited && entry.is_null()));
+            for (key, entries) in keys.iter().filter(|(key, _)| is_for_proxy(key)) {
                 // Only `lists` has the contents of PEM files.
-                let texts = kept.map(|(text, entry)| match key.as_str() {
-                    "connections" => entry.to_string(),
-                    _ => text.to_owned(),
+                let texts = elements(json, key).zip(list(entries)).map(|(text, entry)| {
+                    match key.as_str() {
+                        "connections" => entry.to_string(),
+                        _ => text.to_owned(),
+                    }
                 });
                 merged.entry(key).or_default().extend(texts);
             }
         }
+        merged.insert(subjects::LIST, self.subjects()?);
+        merged.retain(|key, entries| {
+            !entries.is_empty() || *key != CREATE_PAUSED && self.has_list(key)
+        });
+
         let member = |(key, entries): (&str, Vec<String>)| {
             format!("{}:[{}]", Value::from(key), entries.join(","))
         };
@@ -226,7 +214,11 @@ impl Files {
     }
 
     /// Makes a proxy's error about [`Self::body`] refer to the files.
-    pub(super) fn locate(&self, mut error: anyhow::Error) -> anyhow::Error {
+    pub(super) fn locate(&self, error: anyhow::Error) -> anyhow::Error {
+        let with_flows = self.0.iter().filter(|file| list(&file.lists["flows"]).next().is_some());
+        let mut error =
+            mistakes::locate(with_flows.map(|it| (it.path.as_path(), it.text.as_str())), error);
+
         let Some(Failure::Http { said, .. }) = error.downcast_mut() else { return error };
         if self.verbatim().is_some() {
             return error;
@@ -297,10 +289,8 @@ fn add_subjects(file: &File, kind: &Kind, lists: &mut Lists) -> Result<()> {
     Ok(())
 }
 
-/// Whether the main request to `/v1/apply` has this list. It also has unknown lists, which a newer proxy may know.
-pub(super) fn is_for_route(key: &str) -> bool {
-    !["flows", subjects::LIST, CREATE_PAUSED].contains(&key)
-        && !Kind::of_list(key).is_some_and(Kind::is_of_brokers)
+fn is_for_proxy(key: &str) -> bool {
+    !Kind::of_list(key).is_some_and(Kind::is_of_brokers)
 }
 
 /// Adds the YAML and JSON files below a folder in the order of their names, except hidden ones.
@@ -337,11 +327,11 @@ mod tests {
         write("a.json", "\u{feff}{\"rules\": [{\"name\": \"a\", \"pattern\": 1.10}]}");
         write(
             "team/b.YML",
-            "rules:\r\n- name: b\r\n  n: [12345678901234567890.123]\r\nflows: [{name: f, n: 123456789012345678901234}]\r\n",
+            "buses:\r\nrules:\r\n- name: b\r\n  n: [12345678901234567890.123]\r\nflows: [{name: f, n: 123456789012345678901234}]\r\n",
         );
         write(".hidden.yaml", "[");
         write("README.md", "[");
-        let merged = r#"{"rules":[{"name": "a", "pattern": 1.10},{"name":"b","n":[12345678901234567890.123]}]}"#;
+        let merged = r#"{"flows":[{"name":"f","n":123456789012345678901234}],"rules":[{"name": "a", "pattern": 1.10},{"name":"b","n":[12345678901234567890.123]}]}"#;
         assert_eq!(read().unwrap().body().unwrap(), merged);
         write("c.yaml", "rules: [{name: b, bus: default}]");
         let error = read().unwrap_err().to_string();

@@ -108,10 +108,9 @@ pub(super) fn import(server: &Server, args: &ImportArgs) -> Result<()> {
     let mut answer = server.query(&format!("{IMPORT}?dryRun=true"), &body)?;
     if server.out.format().is_for_people() {
         let tense = if server.is_dry_run() { "would be " } else { "will be " };
-        describe(&server::read::<Vec<Change>>(&answer["changes"])?, tense)
-            .iter()
-            .chain(&notes(server, &answer))
-            .try_for_each(|it| say(it))?;
+        let changes = server::read::<Vec<Change>>(&answer["changes"])?;
+        let lines = changes.iter().flat_map(|change| describe(change, tense));
+        lines.chain(notes(server, &answer)).try_for_each(|line| say(&line))?;
     }
     if !server.is_dry_run() && list(&answer["changes"]).next().is_some() {
         progress.label("importing");

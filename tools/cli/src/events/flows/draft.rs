@@ -54,7 +54,7 @@ struct Subject<'a> {
 #[derive(Debug)]
 pub(super) struct FlowFile {
     path: PathBuf,
-    pub(super) definitions: Vec<Definition>,
+    definitions: Vec<Definition>,
 }
 
 impl FlowFile {

@@ -47,7 +47,7 @@ pub(super) type Raw = Box<serde_json::value::RawValue>;
 
 impl Response {
     /// The response as the type that its route returns.
-    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T> {
+    pub(in crate::events) fn read<T: DeserializeOwned>(&self) -> Result<T> {
         serde_json::from_str(&self.text).context(UNREADABLE)
     }
 

@@ -19,7 +19,7 @@ use crate::events::change;
 use crate::events::print::{say, text};
 use crate::events::server::{DryRun, JSON, Server, encoded, read};
 use crate::progress::Progress;
-use crate::resources::change::concurrently;
+use crate::resources::concurrent::concurrently;
 use crate::resources::entry::{Entry, Lists};
 use crate::resources::subjects::{LIST, Requests};
 

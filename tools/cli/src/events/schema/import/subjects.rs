@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::source::Source;
 use crate::events::server::encoded;
 use crate::progress::Progress;
-use crate::resources::change::concurrently;
+use crate::resources::concurrent::concurrently;
 use crate::terminal::notice;
 
 const REMEDY: &str = "leave the subject out with --exclude-subjects";
