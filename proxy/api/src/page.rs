@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use api_types::lists::Missing;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use schemars::JsonSchema;
@@ -39,14 +40,6 @@ pub struct Page<T> {
     pub total: usize,
     /// The brokers that did not answer. The list lacks their part.
     pub missing: Vec<Missing>,
-}
-
-/// A broker that did not answer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct Missing {
-    /// The name of the broker, or its address if the name is unknown.
-    pub broker: String,
-    pub error: String,
 }
 
 /// The value by which a row is sorted. Unknown values come last in both directions.

@@ -13,11 +13,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use api::{Action, Caller, Kind, LIST, READ};
+use api_types::archives::Archive;
 use events::event::Event;
 use protocol::archives::Part;
 use remoting::clock;
 
-use self::definition::{Archive, CompiledArchive};
+use self::definition::CompiledArchive;
 use crate::bridge::Bridge;
 use crate::bus::decoder::Decoder;
 

@@ -1,12 +1,12 @@
 //! Reads the archives and messages that earlier releases have stored, and keeps to what release 0.5.0 reads.
 
+use api_types::archives::Archive;
 use events::event::Event;
 use protocol::level::{Feature, Level, LevelTooLow};
 use protocol::properties;
 use protocol::record::Record;
 use serde_json::Value;
 
-use crate::archives::definition::Archive;
 use crate::plan::compiled::CompiledRule;
 use crate::plan::validator::CHECKED;
 

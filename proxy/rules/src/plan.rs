@@ -12,6 +12,7 @@ pub(crate) use configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api_types::archives::Archive;
 use connector::{CompiledTarget, Connector};
 use definitions::keys::{ADDED_TARGETS, ARCHIVE, AUTHORS, AddedTargets, CLAIM, CONFIG, read};
 use events::event::{Event, REPLAY};
@@ -23,7 +24,7 @@ use events::standby::{HANDOVER, SOURCE, TAKEOVER};
 use json::Exact;
 use tracing::warn;
 
-use crate::archives::definition::{Archive, CompiledArchive};
+use crate::archives::definition::CompiledArchive;
 use crate::names::{RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
 use crate::plan::standby::Standby;

@@ -1,5 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 pub mod apply;
+pub mod archives;
+pub mod dead_letters;
 pub mod dependents;
 pub mod lists;
+pub mod rules;

@@ -1,6 +1,7 @@
-//! The lists of buses, connections and rules.
+//! The lists of buses, connections, rules and webhook sources.
 
 use events::rule::{Bus, Connection, Rule};
+use events::webhook::Source;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,4 +22,17 @@ pub struct RuleList {
     pub next: Option<String>,
     /// The number of rules on all pages.
     pub total: usize,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct WebhookSourceList {
+    pub webhooks: Vec<Source>,
+}
+
+/// A broker that did not answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Missing {
+    /// The name of the broker, or its address if the name is unknown.
+    pub broker: String,
+    pub error: String,
 }

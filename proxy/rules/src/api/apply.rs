@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::{Error, Kind, Manifest, Plan, Resource, Result};
+use api_types::archives::Archive;
 use definitions::keys::key;
 use definitions::request::{self, entries};
 use definitions::{Diff, IfExists, connections};
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 
 use super::collections::{self, ARCHIVES, BUSES, DESTINATIONS, RULES, SCHEMAS, SUBJECTS, WEBHOOKS};
 use crate::archives::changes;
-use crate::archives::definition::Archive;
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
 use crate::control::references::References;

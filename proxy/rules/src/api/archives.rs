@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::{Call, DELETE, Deleted, Error, Json, Kind, Permission, READ};
+use api_types::archives::{Archive, ArchiveList, ArchiveStatus, Effect};
 use definitions::request::{Named, VisibleQuery, named};
 use remoting::http::Method;
 use schemars::JsonSchema;
@@ -11,17 +12,16 @@ use serde_json::Value;
 
 use super::handler::{Answer, Rows};
 use super::needs;
-use crate::archives::changes::{self, Effect};
-use crate::archives::definition::Archive;
+use crate::archives::changes;
 use crate::archives::is_visible;
-use crate::archives::status::{self, ArchiveStatus};
+use crate::archives::status;
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
     let one = "/v1/archives/{archive}";
-    let checked = |description| Permission::computed(description, |_| Some(Vec::new()));
+    let checked = Permission::of_handler;
     rows.add(Method::GET, "/v1/archives", "List all archives", Permission::all_or_visible(Kind::Bus), list).id("listArchives");
     rows.add(Method::GET, one, "Show an archive", checked("Sub or Get on the bus of the archive"), show).id("getArchive");
     rows.add(Method::GET, "/v1/archives/{archive}/status", "Count the events of an archive, and those that it has yet to copy", checked("Sub or Get on the bus of the archive"), show_status)
@@ -29,11 +29,6 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::PUT, one, "Create or replace an archive; a dry run counts the events that a shorter retention drops", checked("Update and Sub on the bus of the archive"), save)
         .id("putArchive").accepts::<Named<Archive>>().dry_run();
     rows.add(Method::DELETE, one, "Delete an archive with its events; a dry run counts them", checked("Delete on the bus of the archive"), delete).id("deleteArchive");
-}
-
-#[derive(Serialize, JsonSchema)]
-struct ArchiveList {
-    archives: Vec<Archive>,
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -4,6 +4,7 @@ use api::{
     Caller, Collection, DELETE, Deletion, Kind, LIST, Manifest, Needs, Plan, READ, Result, UPDATE,
     entry_of, text_of,
 };
+use api_types::archives::Archive;
 use definitions::request::{list, parse};
 use events::rule::{Bus, DEFAULT_BUS, Destination, Rule};
 use events::schema::Saving;
@@ -15,7 +16,6 @@ use serde_json::{Value, json};
 
 use super::needs;
 use crate::archives::{self, changes};
-use crate::archives::definition::Archive;
 use crate::bridge::Bridge;
 use crate::control::waiting::{self, IfWaiting};
 

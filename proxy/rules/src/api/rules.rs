@@ -6,6 +6,7 @@ use api::Permission::On;
 use api::guard::ForceQuery;
 use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, LIST, ListQuery, READ, Result, UPDATE};
 use api_types::lists::RuleList;
+use api_types::rules::SavedRule;
 use definitions::request::{Named, from_fields, named, named_fields};
 use events::rule::{Progress, Replay, Rule, State, Target};
 use remoting::http::Method;
@@ -52,19 +53,6 @@ pub(super) fn replay_routes(rows: &mut Rows) {
     rows.add(Method::PUT, one, "Start a replay, which delivers stored events again", On(Kind::Bus, UPDATE), start_replay).id("startReplay").accepts::<Named<Replay>>().dry_run();
     rows.add(Method::POST, "/v1/buses/{bus}/replays/{replay}/cancel", "Cancel a running replay", On(Kind::Bus, UPDATE), cancel_replay).id("cancelReplay");
     rows.add(Method::DELETE, one, "Delete a replay", On(Kind::Bus, UPDATE), delete_replay).id("deleteReplay");
-}
-
-#[derive(Serialize, JsonSchema)]
-struct SavedRule {
-    #[serde(flatten)]
-    rule: Rule,
-    /// Likely mistakes, such as a connection that does not exist. The field is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-    /// In a dry run, the waiting events that the change would drop, so that it needs `force`. The field is absent if
-    /// there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    losses: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]

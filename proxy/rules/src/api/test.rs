@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::Permission::{AnyUser, On};
 use api::{Call, Error, GET, Json, Kind};
+use api_types::rules::{FilterTestResult, Times};
 use definitions::keys::{CLAIM, key};
 use definitions::request::strict_body;
 use events::filter::{Filter, Language};
@@ -57,15 +58,6 @@ struct Test {
     event: Box<RawValue>,
 }
 
-#[derive(Serialize, JsonSchema)]
-struct FilterTestResult {
-    #[serde(flatten)]
-    explanation: Explanation,
-    /// Likely mistakes in the definition. The field is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
-
 async fn test_pattern(_: Arc<Bridge>, call: Call) -> Answer<FilterTestResult> {
     let test: Test = strict_body(&call.request)?;
     let event: String =
@@ -114,14 +106,6 @@ struct TimesQuery {
     /// The number of firing times; the default is 5.
     #[schemars(range(min = 1, max = TIMES_MAX))]
     limit: Option<usize>,
-}
-
-/// The firing times of a schedule, in RFC 3339 format.
-#[derive(Serialize, JsonSchema)]
-struct Times {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last: Option<String>,
-    next: Vec<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]

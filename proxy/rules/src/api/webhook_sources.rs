@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Call, Deleted, GET, Json, Kind, LIST, Result, UPDATE};
+use api_types::lists::WebhookSourceList;
 use definitions::request::{Named, named, strict_body};
 use events::webhook::{Rotation, Source};
 use remoting::http::Method;
-use schemars::JsonSchema;
-use serde::Serialize;
 
 use super::handler::{Answer, Rows};
 use super::needs::SAVE_WEBHOOK;
@@ -23,11 +22,6 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::DELETE, one, "Delete a webhook source", On(Kind::Bus, UPDATE), delete).id("deleteWebhookSource");
     rows.add(Method::POST, "/v1/buses/{bus}/webhooks/{webhook}/rotate", "Set new secrets, and keep the current ones as the previous secrets", SAVE_WEBHOOK, rotate)
         .id("rotateWebhookSecrets").accepts::<Rotation>().dry_run();
-}
-
-#[derive(Serialize, JsonSchema)]
-struct WebhookSourceList {
-    webhooks: Vec<Source>,
 }
 
 async fn list(bridge: Arc<Bridge>, call: Call) -> Answer<WebhookSourceList> {

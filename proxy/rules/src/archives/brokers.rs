@@ -3,6 +3,7 @@
 use admin::archives::retention::{self, BrokerRetention};
 use admin::masters::MissingBroker;
 use admin::update::header_of;
+use api_types::archives::{Archive, Storage};
 use backend::{Backend, Failed};
 use protocol::archives::Part;
 use protocol::attributes::{self, RESERVE_TIME};
@@ -15,8 +16,6 @@ use protocol::request::{Request as _, RequestCode};
 use protocol::retention::{Retention, Time};
 use worker::Queue;
 use worker::topics::config;
-
-use super::definition::{Archive, Storage};
 
 /// The brokers that have a topic, with its configuration there. A cached route could still lack a broker.
 pub(super) async fn holders(

@@ -3,6 +3,7 @@
 use admin::archives::retention::{self, BrokerRetention};
 use admin::text::counted;
 use api::{Error, Result};
+use api_types::archives::{Archive, Effect, HOUR_MS, Storage};
 use backend::append::AppendError;
 use backend::{Backend, Failed};
 use definitions::keys::{ARCHIVE, CONFIG, archive_days, key};
@@ -13,12 +14,9 @@ use protocol::body::TopicConfig;
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::retention::{Retention, Time};
 use remoting::clock;
-use schemars::JsonSchema;
-use serde::Serialize;
 use serde_json::Value;
 use worker::topics;
 
-use super::definition::{Archive, HOUR_MS, Storage};
 use super::{brokers, status};
 use crate::bus::Buses;
 use crate::names::{QUEUES, Reader};
@@ -31,18 +29,6 @@ const RETAINING_MAX: usize = 1000;
 const OWN_RETENTION: &str = "own-retention";
 /// The same for `retention.ms`.
 const OWN_LIMIT: &str = "own-limit";
-
-/// The consequences of a change of an archive.
-#[derive(Debug, Default, Serialize, JsonSchema)]
-#[schemars(rename = "ArchiveEffect")]
-pub(crate) struct Effect {
-    /// In a dry run, the events that the change would drop. The field is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) losses: Vec<String>,
-    /// The field is absent if there are no warnings.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) warnings: Vec<String>,
-}
 
 /// Computes the requested definition from the stored one. It is called again after a conflict.
 type Wanted<'a> = &'a (dyn Fn(Option<&Archive>) -> Result<Archive> + Sync);

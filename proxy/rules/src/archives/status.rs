@@ -5,51 +5,16 @@ use std::sync::Arc;
 
 use admin::masters::MissingBroker;
 use admin::scan::Direction;
-use api::Result;
+use api::{Missing, Result};
+use api_types::archives::{Archive, ArchiveQueue, ArchiveStatus};
 use backend::{Backend, Failed};
 use protocol::archives::{self, Part};
 use protocol::header::topic::GetTopicSize;
 use remoting::clock;
-use schemars::JsonSchema;
-use serde::Serialize;
 use worker::{Queue, offsets, topics};
 
-use super::definition::{Archive, Storage};
 use super::{brokers, checkpoint};
 use crate::bus::{Buses, missing, search};
-
-/// The contents of an archive on the brokers that have a master.
-#[derive(Debug, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ArchiveStatus {
-    storage: Storage,
-    /// The topic that stores the events.
-    topic: String,
-    /// The number of events within the retention.
-    pub(crate) events: i64,
-    /// An estimate of their stored size.
-    pub(crate) bytes: i64,
-    /// If it is false, `events` and `bytes` also count the events of the bus that the pattern does not match.
-    pub(crate) is_exact: bool,
-    /// The number of events on the bus that have yet to be examined for copying.
-    waiting: i64,
-    /// The number of events that the bus deleted before they were examined.
-    missed: i64,
-    queues: Vec<ArchiveQueue>,
-    /// The broker groups that may have further events, and cannot be read at present.
-    missing: Vec<MissingBroker>,
-    /// The reasons why events can be lost early, or are not counted.
-    warnings: Vec<String>,
-}
-
-/// The offsets of an archive's events in one queue, as SQL shows them. `end` is exclusive.
-#[derive(Debug, Serialize, JsonSchema)]
-struct ArchiveQueue {
-    broker: String,
-    queue: i32,
-    start: i64,
-    end: i64,
-}
 
 /// Whether all messages of an archive's topic that are new enough are its events.
 pub(super) fn is_exact(archive: &Archive) -> bool {
@@ -93,7 +58,7 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
     }
     let stored = brokers::reachable_queues(backend, &status.topic, &mut silent).await?;
     for queues in stored.chunk_by(|a, b| a.broker == b.broker) {
-        status.add_broker(backend, archive, queues, oldest_ms).await?;
+        add_broker(&mut status, backend, archive, queues, oldest_ms).await?;
     }
     for part in &archive.moved {
         let queues = brokers::reachable_queues(backend, &part.topic, &mut silent).await?;
@@ -102,7 +67,7 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
             let warning = format!("the moved events on the broker `{holder}` cannot be counted");
             status.warnings.push(warning);
         } else {
-            status.add_broker(backend, archive, &queues, oldest_ms).await?;
+            add_broker(&mut status, backend, archive, &queues, oldest_ms).await?;
         }
     }
     for queues in of_bus.chunk_by(|a, b| a.broker == b.broker) {
@@ -115,40 +80,38 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
         let limit = limit.filter(|limit| !status.warnings.contains(limit));
         status.warnings.extend(limit);
     }
-    status.missing = missing::with_silent(buses, bus.topic(), silent).await?;
-    for MissingBroker { broker, error } in &status.missing {
+    for MissingBroker { broker, error } in missing::with_silent(buses, bus.topic(), silent).await? {
         status.warnings.push(format!("the events on {broker} are not counted, because {error}"));
+        status.missing.push(Missing { broker, error });
     }
     Ok(status)
 }
 
-impl ArchiveStatus {
-    async fn add_broker(
-        &mut self,
-        backend: &Arc<Backend>,
-        archive: &Archive,
-        queues: &[Queue],
-        oldest_ms: i64,
-    ) -> Result<(), Failed> {
-        let mut stored = 0;
-        let mut events = 0;
-        for queue in queues {
-            let offsets = between(backend, archive, queue, oldest_ms..i64::MAX).await?;
-            let all = offsets::min(backend, queue).await?..offsets.end;
-            stored += offsets::count(backend, queue, all).await?;
-            events += offsets::count(backend, queue, offsets.clone()).await?;
-            self.queues.push(shown(backend, archive, queue, offsets).await?);
-        }
-        let request = GetTopicSize { topic: queues[0].topic.clone() };
-        let bytes = match backend.ask(&queues[0].broker, &request, Vec::new()).await {
-            // RocketMQ's brokers do not report the size of a topic.
-            Err(Failed::Refused { .. }) => 0,
-            reply => reply?.0.bytes,
-        };
-        self.events += events;
-        self.bytes += (bytes as f64 * events as f64 / stored.max(1) as f64) as i64;
-        Ok(())
+async fn add_broker(
+    status: &mut ArchiveStatus,
+    backend: &Arc<Backend>,
+    archive: &Archive,
+    queues: &[Queue],
+    oldest_ms: i64,
+) -> Result<(), Failed> {
+    let mut stored = 0;
+    let mut events = 0;
+    for queue in queues {
+        let offsets = between(backend, archive, queue, oldest_ms..i64::MAX).await?;
+        let all = offsets::min(backend, queue).await?..offsets.end;
+        stored += offsets::count(backend, queue, all).await?;
+        events += offsets::count(backend, queue, offsets.clone()).await?;
+        status.queues.push(shown(backend, archive, queue, offsets).await?);
     }
+    let request = GetTopicSize { topic: queues[0].topic.clone() };
+    let bytes = match backend.ask(&queues[0].broker, &request, Vec::new()).await {
+        // RocketMQ's brokers do not report the size of a topic.
+        Err(Failed::Refused { .. }) => 0,
+        reply => reply?.0.bytes,
+    };
+    status.events += events;
+    status.bytes += (bytes as f64 * events as f64 / stored.max(1) as f64) as i64;
+    Ok(())
 }
 
 /// Gives some offsets of a queue the label and the positions that they have for readers.

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use admin::archives::retention::{self, BrokerRetention};
+use api_types::archives::{Archive, HOUR_MS, Storage};
 use events::event::{Event, REPLAY};
 use events::pattern::Dialect;
 use protocol::frame::Command;
@@ -14,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::definition::{Archive, CompiledArchive, HOUR_MS, Storage};
+use super::definition::CompiledArchive;
 
 const DAY_MS: i64 = 24 * HOUR_MS;
 

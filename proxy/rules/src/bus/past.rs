@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use admin::scan::Direction;
 use api::{Error, Result};
+use api_types::rules::RuleDryRun;
 use backend::{Backend, Failed};
 use bytes::Bytes;
 use events::event::Event;
@@ -53,24 +54,6 @@ pub(crate) struct StoredEvent {
     pub(crate) queue: String,
     pub(crate) offset: i64,
     pub(crate) stored_ms: i64,
-}
-
-/// The stored events that a rule would have matched.
-#[derive(Debug, Serialize, JsonSchema)]
-pub(crate) struct RuleDryRun {
-    events: u64,
-    matched: u64,
-    /// The number of events for which `expr` fails. They would become dead letters.
-    failed: u64,
-    /// The reason for the first of these failures.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    /// False if the scan stopped at its limit of messages or time.
-    complete: bool,
-    samples: Vec<StoredEvent>,
-    /// Likely mistakes in the definition. The field is absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -317,7 +300,7 @@ impl Buses {
         compiled: &CompiledRule,
         range: TimeRange,
         samples: usize,
-    ) -> Result<RuleDryRun> {
+    ) -> Result<RuleDryRun<StoredEvent>> {
         let decoder = Decoder::new(&self.configuration, &compiled.rule.bus);
         let mut events = 0u64;
         let mut matched = 0u64;

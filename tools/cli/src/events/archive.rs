@@ -4,14 +4,16 @@ mod export;
 
 use admin::text::counted;
 use anyhow::Result;
+use api_types::archives::{Archive, ArchiveList, ArchiveStatus, Storage};
 use clap::{Args, Subcommand};
+use remoting::clock;
 use serde_json::{Value, json};
 
 use super::change::{self, Resource};
 use super::diff;
 use super::flags::{Since, json_of, with_pattern};
-use super::print::{list, say, text, time};
-use super::server::{JSON, Server, encoded};
+use super::print::{or_empty, say, text};
+use super::server::{JSON, Server, encoded, read};
 use crate::failure::Failure;
 
 #[derive(Debug, Clone, Args)]
@@ -94,35 +96,32 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
     let server = &server.exact();
     match command {
         ArchiveCommand::List => {
-            let row = |it: &Value| {
-                let days = it["retentionDays"].as_u64().filter(|days| *days > 0);
+            let answer = server.get(VISIBLE)?;
+            let ArchiveList { archives } = read(&answer)?;
+            let row = |archive: Archive| {
+                let days = Some(archive.retention_days).filter(|days| *days > 0);
                 let days = days.map_or_else(|| "-".to_owned(), |days| days.to_string());
-                [
-                    text(&it["name"]),
-                    text(&it["bus"]),
-                    days,
-                    text(it.get("expr").unwrap_or_else(|| &it["pattern"])),
-                    text(&it["description"]),
-                ]
+                let filter = archive.expr.or_else(|| archive.pattern.as_ref().map(text));
+                [archive.name, archive.bus, days, or_empty(filter), archive.description]
             };
             let head = ["ARCHIVE", "BUS", "DAYS", "FILTER", "DESCRIPTION"];
-            server.out.table(head, &server.get(VISIBLE)?["archives"], row)
+            server.out.listing(head, &answer["archives"], archives.into_iter().map(row))
         }
         ArchiveCommand::Show { name } => show(server, name),
         ArchiveCommand::Create { settings, bus, since } => {
             // Only a user with permissions for all buses learns that an archive does not exist.
-            let listed = server.get(VISIBLE)?;
-            let before = list(&listed["archives"]).find(|it| it["name"] == *settings.name);
+            let ArchiveList { archives } = read(&server.get(VISIBLE)?)?;
+            let before = archives.iter().find(|it| it.name == settings.name).map(|it| json!(it));
             if before.is_none() && settings.days.is_none() {
                 return Err(Failure::Wrong(
                     "a new archive needs a retention; add --days".to_owned(),
                 )
                 .into());
             }
-            let mut archive = before.cloned().unwrap_or_else(|| json!({}));
+            let mut archive = before.clone().unwrap_or_else(|| json!({}));
             bus.iter().for_each(|bus| archive["bus"] = json!(bus));
             since.given().into_iter().for_each(|from_ms| archive["fromMs"] = from_ms.into());
-            create(server, &settings.name, before, &body(settings, archive)?)
+            create(server, &settings.name, before.as_ref(), &body(settings, archive)?)
         }
         ArchiveCommand::Update { settings, no_filter } => update(server, settings, *no_filter),
         ArchiveCommand::Delete { name } => {
@@ -131,25 +130,15 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
                 change::warn(&planned);
             }
             let action = format!("delete the archive {name}");
-            match losses(&planned).is_empty() {
+            match change::effect(&planned).losses.is_empty() {
                 true => server.confirm_deletion(&action)?,
-                false => confirm(server, &planned)?,
+                false => change::confirm_losses(server, &planned)?,
             }
             change::warn(&change::send(server, "DELETE", &path(name), "", &action)?);
             server.out.deleted(&format!("deleted the archive {name}"))
         }
         ArchiveCommand::Export { name, out } => export::run(server, name, out),
     }
-}
-
-/// The events that a validated change would drop.
-pub(crate) fn losses(planned: &Value) -> Vec<String> {
-    list(&planned["losses"]).map(text).collect()
-}
-
-pub(super) fn confirm(server: &Server, planned: &Value) -> Result<()> {
-    let losses = losses(planned);
-    if losses.is_empty() { Ok(()) } else { server.confirm(&format!("drop {}", losses.join(", "))) }
 }
 
 /// The request that saves `archive` with the given settings.
@@ -200,41 +189,42 @@ fn update(server: &Server, settings: &Settings, no_filter: bool) -> Result<()> {
         remove_filter(&mut archive);
     }
     let body = body(settings, archive)?;
-    confirm(server, &server.validate("PUT", &resource.path, JSON, &body)?)?;
+    change::confirm_losses(server, &server.validate("PUT", &resource.path, JSON, &body)?)?;
     resource.save(Some(&before), &body).map(drop)
 }
 
 fn show(server: &Server, name: &str) -> Result<()> {
-    let mut archive = server.get(&path(name))?;
-    archive["status"] = server.get(&format!("{}/status", path(name)))?;
-    let status = &archive["status"];
-    change::warn(status);
-    let days = counted(&archive["retentionDays"], "day");
-    let topic = text(&status["topic"]);
-    let storage = match status["storage"].as_str() {
-        Some("copies") => format!("{days}, as copies in the topic {topic}"),
-        Some("bus") => format!("{days}, in the bus's topic {topic}"),
-        _ => "that of the bus".to_owned(),
+    let mut answer = server.get(&path(name))?;
+    let archive: Archive = read(&answer)?;
+    let of_status = server.get(&format!("{}/status", path(name)))?;
+    let status: ArchiveStatus = read(&of_status)?;
+    answer["status"] = of_status;
+    change::print_warnings(&status.warnings);
+
+    let days = counted(archive.retention_days, "day");
+    let storage = match status.storage {
+        Storage::Copies => format!("{days}, as copies in the topic {}", status.topic),
+        Storage::Bus => format!("{days}, in the bus's topic {}", status.topic),
+        Storage::None => "that of the bus".to_owned(),
     };
-    let bound = if status["isExact"] == true { "" } else { "at most " };
-    let mebibytes = status["bytes"].as_f64().unwrap_or(0.0) / 1_048_576.0;
-    let nonzero =
-        |field: &str| if status[field] == 0 { String::new() } else { text(&status[field]) };
+    let bound = if status.is_exact { "" } else { "at most " };
+    let mebibytes = status.bytes as f64 / 1_048_576.0;
+    let nonzero = |count: i64| or_empty((count != 0).then_some(count));
     let facts = [
-        ("archive", name.to_owned()),
-        ("description", text(&archive["description"])),
-        ("bus", text(&archive["bus"])),
-        ("pattern", text(&archive["pattern"])),
-        ("expr", text(&archive["expr"])),
-        ("since", time(&archive["fromMs"])),
+        ("archive", archive.name),
+        ("description", archive.description),
+        ("bus", archive.bus),
+        ("pattern", or_empty(archive.pattern.as_ref().map(text))),
+        ("expr", or_empty(archive.expr)),
+        ("since", or_empty(archive.from_ms.map(clock::rfc3339))),
         ("retention", storage),
-        ("events", format!("{bound}{} ({mebibytes:.1} MiB)", status["events"])),
-        ("waiting", nonzero("waiting")),
-        ("missed", nonzero("missed")),
-        ("created", time(&archive["createdMs"])),
+        ("events", format!("{bound}{} ({mebibytes:.1} MiB)", status.events)),
+        ("waiting", nonzero(status.waiting)),
+        ("missed", nonzero(status.missed)),
+        ("created", clock::rfc3339(archive.created_ms)),
     ];
     let mut given = facts.iter().filter(|(_, value)| !value.is_empty());
     server
         .out
-        .tell(&archive, || given.try_for_each(|(label, value)| say(&format!("{label:13}{value}"))))
+        .tell(&answer, || given.try_for_each(|(label, value)| say(&format!("{label:13}{value}"))))
 }

@@ -1,12 +1,11 @@
 //! Makes the changes of the event commands: the dry run, the confirmation, and the line that reports the result.
 
 use anyhow::Result;
+use api_types::archives::Effect;
 use serde_json::Value;
 
-use super::archive;
 use super::diff;
-use super::print::{list, text};
-use super::server::{DryRun, JSON, Server};
+use super::server::{DryRun, JSON, Server, read};
 use crate::failure::Failure;
 use crate::terminal::notice;
 
@@ -38,7 +37,18 @@ pub(super) fn dry_run(
 
 /// Prints the warnings in a proxy's response.
 pub(crate) fn warn(response: &Value) {
-    print_warnings(&Vec::from_iter(list(&response["warnings"]).map(text)));
+    print_warnings(&effect(response).warnings);
+}
+
+/// The warnings and losses, which any response to a change may have.
+pub(super) fn effect(response: &Value) -> Effect {
+    read(response).unwrap_or_default()
+}
+
+/// Asks for confirmation if a validated change would drop events.
+pub(super) fn confirm_losses(server: &Server, planned: &Value) -> Result<()> {
+    let Effect { losses, .. } = effect(planned);
+    if losses.is_empty() { Ok(()) } else { server.confirm(&format!("drop {}", losses.join(", "))) }
 }
 
 pub(super) fn print_warnings(warnings: &[String]) {
@@ -101,7 +111,7 @@ impl<'a> Resource<'a> {
         let action = format!("delete {noun}");
         // The user is not asked about a deletion that would fail.
         let losses = match server.needs_confirmation() {
-            true => archive::losses(&server.validate("DELETE", path, JSON, "")?),
+            true => effect(&server.validate("DELETE", path, JSON, "")?).losses,
             false => Vec::new(),
         };
         if losses.is_empty() {

@@ -8,13 +8,16 @@ use std::collections::BTreeSet;
 use admin::locate::Position;
 use admin::text::counted;
 use anyhow::{Result, ensure};
+use api_types::dead_letters::SettledEvents;
+use api_types::lists::RuleList;
+use events::rule::Rule;
 use flow::api::FlowRedrive;
 use serde_json::{Map, Value, json};
 
+use super::change;
 use super::flows;
-use super::print::{list, text};
-use super::server::{JSON, Server, encoded};
-use super::{change, event};
+use super::print::say;
+use super::server::{JSON, Server, encoded, read};
 use crate::failure::Failure;
 use crate::manage::common::Output;
 use crate::manage::dead_letters::{Action, Criteria};
@@ -131,20 +134,20 @@ fn routes(server: &Server, owner: Owner<'_>) -> Result<Vec<Route>> {
     let mut found = sources::read(server, "rule", bus)?;
     // The warnings name their bus. Without this check, a bus that cannot be read would seem to have no dead letters.
     found.warnings.retain(|warning| warning.contains(&format!("`{bus}`")));
-    found.items.retain(|source| source["bus"] == bus);
+    found.items.retain(|source| source.consumer.bus.as_deref() == Some(bus));
     ensure!(!found.items.is_empty() || found.warnings.is_empty(), "{}", found.warnings.join("; "));
-    change::warn(&json!({ "warnings": found.warnings }));
+    change::print_warnings(&found.warnings);
 
     found.items.retain(|source| {
-        rule.is_none_or(|rule| source["name"] == rule)
-            && target.is_none_or(|target| source["target"] == target)
+        rule.is_none_or(|rule| source.consumer.name == rule)
+            && target.is_none_or(|target| source.consumer.target.as_deref() == Some(target))
     });
     // A deleted rule can still have dead letters, so the names are checked only if there are none.
     if found.items.is_empty() {
         require_names(server, bus, rule, target)?;
     }
 
-    let mut rules = Vec::from_iter(found.items.iter().map(|source| text(&source["name"])));
+    let mut rules = Vec::from_iter(found.items.into_iter().map(|source| source.consumer.name));
     rules.sort();
     rules.dedup();
     Ok(rules.iter().map(|rule| route_of(bus, Some(rule), target)).collect())
@@ -168,13 +171,15 @@ fn require_names(
 ) -> Result<()> {
     let bus_path = format!("/v1/buses/{}", encoded(bus));
     let rules = match (rule, target) {
-        (Some(rule), _) => json!([server.get(&format!("{bus_path}/rules/{}", encoded(rule)))?]),
-        (None, Some(_)) => server.get(&format!("{bus_path}/rules"))?["rules"].clone(),
+        (Some(rule), _) => {
+            vec![read::<Rule>(&server.get(&format!("{bus_path}/rules/{}", encoded(rule)))?)?]
+        }
+        (None, Some(_)) => read::<RuleList>(&server.get(&format!("{bus_path}/rules"))?)?.rules,
         (None, None) => return server.get(&bus_path).map(drop),
     };
 
     let Some(target) = target else { return Ok(()) };
-    if list(&rules).flat_map(|rule| list(&rule["targets"])).any(|known| known["name"] == target) {
+    if rules.iter().flat_map(|rule| &rule.targets).any(|known| known.name == target) {
         return Ok(());
     }
     let owner = Owner::Bus { bus, rule, target: None };
@@ -202,19 +207,22 @@ fn redrive(
     let planned = change.plan()?;
     warn_of_unknown_ids(owner, ids, planned.sum.redriven + planned.kept);
     if server.is_dry_run() {
-        change::warn(&json!(planned.sum));
+        change::print_warnings(&planned.sum.warnings);
     }
     flows::confirm_redrive(server, &planned.sum)?;
 
     let done = change.apply(planned.sum.redriven)?;
     match owner {
         Owner::Bus { .. } => {
-            let mut answer = json!({ "redriven": done.sum.redriven });
-            if done.kept > 0 {
-                answer["kept"] = done.kept.into();
-                answer["warnings"] = json!(done.sum.warnings);
-            }
-            event::tell_redrive(server, &answer)?;
+            let FlowRedrive { redriven, warnings, .. } = &done.sum;
+            let answer = match done.kept {
+                0 => json!({"redriven": redriven}),
+                kept => json!({"redriven": redriven, "kept": kept, "warnings": warnings}),
+            };
+            server.out.tell(&answer, || {
+                say(&format!("{} queued for redelivery", counted(redriven, "event")))?;
+                warnings.iter().filter(|_| done.kept > 0).try_for_each(|reason| say(reason))
+            })?;
         }
         Owner::Flow(flow) => flows::tell_redrive(server, flow, &json!(done.sum))?,
     }
@@ -261,7 +269,7 @@ struct Settled {
     /// The number of selected dead letters of rules that stay.
     kept: u64,
     /// Set if the selection was applied to only this many of the oldest dead letters.
-    searched: Option<u64>,
+    searched: Option<usize>,
 }
 
 impl<'a> Change<'a> {
@@ -292,7 +300,7 @@ impl<'a> Change<'a> {
     fn plan(&self) -> Result<Settled> {
         let mut planned = Settled::default();
         for path in &self.paths {
-            planned.add(&self.server.validate("POST", path, JSON, &self.body)?);
+            planned.add(read(&self.server.validate("POST", path, JSON, &self.body)?)?);
         }
         Ok(planned)
     }
@@ -311,7 +319,7 @@ impl<'a> Change<'a> {
             let count = done.sum.redriven;
             progress.set(count, Some(total));
             match self.server.ask("POST", path, JSON, &self.body) {
-                Ok(response) => done.add(&response),
+                Ok(response) => done.add(read(&response)?),
                 Err(error) if count == 0 => return Err(error),
                 Err(error) => {
                     let verb = self.verb;
@@ -326,15 +334,15 @@ impl<'a> Change<'a> {
 }
 
 impl Settled {
-    fn add(&mut self, response: &Value) {
-        let number = |name: &str| response[name].as_u64().unwrap_or(0);
-        self.sum.redriven += number("count");
-        self.kept += number("kept");
-        self.sum.warnings.extend(list(&response["warnings"]).map(text));
-        self.sum.failed += number("failed");
-        self.sum.late += number("late");
-        self.sum.losses.extend(list(&response["losses"]).map(text));
-        self.searched = self.searched.or_else(|| response["searched"].as_u64());
+    fn add(&mut self, response: SettledEvents) {
+        let SettledEvents { count, kept, warnings, failed, late, losses, searched } = response;
+        self.sum.redriven += count;
+        self.kept += kept;
+        self.sum.warnings.extend(warnings);
+        self.sum.failed += failed;
+        self.sum.late += late;
+        self.sum.losses.extend(losses);
+        self.searched = self.searched.or(searched);
     }
 
     fn require_complete(&self) -> Result<()> {

@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
+use api_types::archives::Archive;
 use clap::{Args, Subcommand};
 use remoting::clock;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::change;
 use super::flags::{OnBus, Since, json_of, read_text, with_json, with_pattern};
 use super::print::{list, say, text, time};
-use super::server::{DryRun, Server, encoded};
+use super::server::{DryRun, Server, encoded, read};
 use crate::terminal::notice;
 use crate::time::Moment;
 
@@ -190,18 +190,10 @@ fn show(server: &Server, base: &str, id: &str, source: Option<&str>) -> Result<(
 fn replay_archive(server: &Server, bus: &str, archive: &str, replay: &mut Value) -> Result<String> {
     replay["archive"] = archive.into();
     let bus = match bus {
-        "default" => text(&server.get(&super::archive::path(archive))?["bus"]),
+        "default" => read::<Archive>(&server.get(&super::archive::path(archive))?)?.bus,
         given => given.to_owned(),
     };
     Ok(format!("/v1/buses/{}", encoded(&bus)))
-}
-
-pub(super) fn tell_redrive(server: &Server, answer: &Value) -> Result<()> {
-    let events = counted(&answer["redriven"], "event");
-    server.out.tell(answer, || {
-        say(&format!("{events} queued for redelivery"))?;
-        list(&answer["warnings"]).try_for_each(|reason| say(&text(reason)))
-    })
 }
 
 /// Warns if a list was cut off at the limit, because the newest events are then missing.

@@ -2,15 +2,16 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use api_types::lists::{BusList, RuleList};
+use api_types::rules::{FilterTestResult, RuleDryRun, SavedRule, Times};
 use clap::{Args, Subcommand};
-use events::rule::Rule;
+use events::rule::{Rule, State, Target};
 use serde_json::{Map, Value, json};
 
 use super::change::{self, Resource};
 use super::flags::{OnBus, Since, with_pattern};
-use super::print::{list, say, text};
-use super::server::{JSON, Server, encoded, has_status, read};
-use super::{archive, merge, numbers};
+use super::print::{list, say, text, words};
+use super::server::{JSON, Server, UNREADABLE, encoded, has_status, read};
+use super::{merge, numbers};
 use crate::failure::Failure;
 use crate::names;
 use crate::terminal::notice;
@@ -350,9 +351,9 @@ impl Receiver {
             .or_else(|| self.kind.as_ref().map(|kind| json!({"name": name, "type": kind})))
     }
 
-    /// Warns if the proxy says that the topic of `--to-topic` does not exist. `saved` is the stored target.
-    fn warn_of_missing_topic(&self, server: &Server, saved: Option<&Value>) {
-        if saved.is_some_and(|target| !target["config"]["nameserver"].is_null()) {
+    /// Warns if the proxy says that the topic of `--to-topic` does not exist. `name` is the target in the `saved` rule.
+    fn warn_of_missing_topic(&self, server: &Server, saved: &Rule, name: &str) {
+        if saved.targets.iter().any(|it| it.name == name && it.config.contains_key("nameserver")) {
             return;
         }
 
@@ -379,9 +380,8 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
         let action = format!("{} the rule {name}", state.split('?').next().unwrap_or_default());
         let rule =
             change::send(server, "POST", &format!("{base}/rules/{name}/{state}"), "", &action)?;
-        server
-            .out
-            .tell(&rule, || say(&format!("{} is {}", text(&rule["name"]), text(&rule["state"]))))
+        let Rule { name, state, .. } = saved_rule(&rule)?;
+        server.out.tell(&rule, || say(&format!("{name} is {}", words(state))))
     };
     match args.command {
         RuleCommand::Target(target) => run_target(&args.on, target),
@@ -406,38 +406,41 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
         }
         RuleCommand::Times { name, limit } => {
             let times = server.get(&format!("{base}/rules/{name}/times?limit={limit}"))?;
-            server.out.tell(&times, || say_times(&times))
+            server.out.tell(&times, || say_times(&read(&times)?))
         }
         RuleCommand::Test { timing, .. } if timing.schedule.is_some() => {
             let mut test = json!({});
             timing.write(&mut test);
             let times = server.query("/v1/test-schedule", &test.to_string())?;
             server.out.tell(&times, || {
-                if list(&times["next"]).next().is_none() {
+                let Times { next, .. } = read(&times)?;
+                if next.is_empty() {
                     return say("never");
                 }
-                list(&times["next"]).try_for_each(|next| say(&text(next)))
+                next.iter().try_for_each(|time| say(time))
             })
         }
         RuleCommand::Test { filter, event: Some(event), .. } => {
             filter.require_one()?;
             let test = filter.request(json!({ "event": event }))?;
             let answer = server.query("/v1/test-pattern", &test)?;
-            change::warn(&answer);
-            let verdict = if answer["matched"] == true { "yes" } else { "no" };
-            server.out.tell(&answer, || say(&format!("{verdict}: {}", text(&answer["reason"]))))
+            let FilterTestResult { explanation, warnings } = read(&answer)?;
+            change::print_warnings(&warnings);
+            let verdict = if explanation.matched { "yes" } else { "no" };
+            server.out.tell(&answer, || say(&format!("{verdict}: {}", explanation.reason)))
         }
         RuleCommand::Test { filter, since, .. } => {
             let path = format!("{base}/dry-run?limit=5&fromMs={}", since.or_hours_ago(24));
             let answer = server.query(&path, &filter.request(json!({}))?)?;
-            change::warn(&answer);
+            let RuleDryRun::<Value> { events, matched, failed, error, samples, warnings, .. } =
+                read(&answer)?;
+            change::print_warnings(&warnings);
             server.out.tell(&answer, || {
-                say(&format!("{} of {} events match", answer["matched"], answer["events"]))?;
-                if let Some(error) = answer["error"].as_str() {
-                    say(&format!("{} would become dead letters: {error}", answer["failed"]))?;
+                say(&format!("{matched} of {events} events match"))?;
+                if let Some(error) = error {
+                    say(&format!("{failed} would become dead letters: {error}"))?;
                 }
-                list(&answer["samples"])
-                    .try_for_each(|found| say(&numbers::to_json(&found["event"])))
+                samples.iter().try_for_each(|found| say(&numbers::to_json(&found["event"])))
             })
         }
     }
@@ -448,16 +451,16 @@ fn save(resource: &Resource<'_>, args: &CreateArgs, is_update: bool) -> Result<(
     // Report an invalid filter before contacting the proxy.
     args.filter.request(json!({}))?;
     let Some(before) = resource.stored(is_update)? else {
-        let saved = resource.save(None, &args.applied_to(json!({}))?)?;
-        args.receiver.warn_of_missing_topic(server, target_of(&saved, "target"));
+        let saved = saved_rule(&resource.save(None, &args.applied_to(json!({}))?)?)?;
+        args.receiver.warn_of_missing_topic(server, &saved, "target");
         return Ok(());
     };
     let rule = args.applied_to(if args.replace { json!({}) } else { before.clone() })?;
     preview_losses(server, "PUT", path, &rule)?;
-    let saved = resource.save(Some(&before), &rule)?;
-    args.receiver.warn_of_missing_topic(server, target_of(&saved, "target"));
-    if saved["state"] != "enabled" {
-        notice(&format!("the rule {} stays {}", args.name, text(&saved["state"])));
+    let saved = saved_rule(&resource.save(Some(&before), &rule)?)?;
+    args.receiver.warn_of_missing_topic(server, &saved, "target");
+    if saved.state != State::Enabled {
+        notice(&format!("the rule {} stays {}", args.name, words(saved.state)));
     }
     Ok(())
 }
@@ -468,9 +471,14 @@ fn preview_losses(server: &Server, method: &str, path: &str, body: &str) -> Resu
     if !server.is_dry_run() {
         return Ok(());
     }
-    archive::confirm(server, &server.validate(method, path, JSON, body)?)
+    change::confirm_losses(server, &server.validate(method, path, JSON, body)?)
 }
 
+fn saved_rule(response: &Value) -> Result<Rule> {
+    SavedRule::rule_of(response).context(UNREADABLE)
+}
+
+/// A target as its JSON, which a command changes and sends back.
 fn target_of<'r>(rule: &'r Value, name: &str) -> Option<&'r Value> {
     list(&rule["targets"]).find(|target| target["name"] == name)
 }
@@ -516,7 +524,7 @@ fn list_rules(server: &Server, base: &str) -> Result<()> {
             (Some(filter), None) => filter,
             (Some(filter), Some(schedule)) => format!("{schedule} or {filter}"),
         };
-        [rule.name.clone(), super::print::words(rule.state), targets.join(" "), filter]
+        [rule.name.clone(), words(rule.state), targets.join(" "), filter]
     };
     if has_all_buses {
         let head = ["BUS", "RULE", "STATE", "TARGETS", "FILTER"];
@@ -543,11 +551,11 @@ fn list_rules(server: &Server, base: &str) -> Result<()> {
     Ok(())
 }
 
-fn say_times(times: &Value) -> Result<()> {
-    if let Some(last) = times["last"].as_str() {
+fn say_times(Times { last, next }: &Times) -> Result<()> {
+    if let Some(last) = last {
         say(&format!("last  {last}"))?;
     }
-    list(&times["next"]).try_for_each(|next| say(&format!("next  {}", text(next))))
+    next.iter().try_for_each(|next| say(&format!("next  {next}")))
 }
 
 fn run_target(on: &OnBus, args: TargetArgs) -> Result<()> {
@@ -565,11 +573,13 @@ fn run_target(on: &OnBus, args: TargetArgs) -> Result<()> {
     match args.command {
         TargetCommand::List => {
             let answer = server.get(&rule)?;
-            let row = |target: &Value| {
-                let order = target["order"].as_str().unwrap_or("none").to_owned();
-                [text(&target["name"]), text(&target["type"]), order, text(&target["config"])]
+            let Rule { targets, .. } = read(&answer)?;
+            // The parameters are shown as the proxy has written them, with their exact numbers.
+            let row = |(target, written): (Target, &Value)| {
+                [target.name, target.kind, words(target.order), text(&written["config"])]
             };
-            server.out.table(["TARGET", "TYPE", "ORDER", "CONFIG"], &answer["targets"], row)
+            let rows = targets.into_iter().zip(list(&answer["targets"])).map(row);
+            server.out.listing(["TARGET", "TYPE", "ORDER", "CONFIG"], &answer["targets"], rows)
         }
         TargetCommand::Create(it) => save_target(&target(&it.name), &rule, it, false),
         TargetCommand::Update(it) => save_target(&target(&it.name), &rule, it, true),
@@ -610,6 +620,6 @@ fn save_target(
     // The proxy responds with the whole rule, so the stored rule is the version to compare with.
     let saved =
         resource.save(rule.as_ref().filter(|_| known.is_some()), &numbers::to_json(&target))?;
-    receiver.warn_of_missing_topic(resource.server, target_of(&saved, &name));
+    receiver.warn_of_missing_topic(resource.server, &saved_rule(&saved)?, &name);
     Ok(())
 }

@@ -5,14 +5,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
+use api_types::lists::WebhookSourceList;
 use clap::{ArgGroup, Args, Subcommand};
+use events::webhook::Source;
+use remoting::clock;
 use serde_json::{Map, Value, json};
 
 use super::change::{self, Resource};
 use super::flags::{OnBus, read_text};
 use super::merge;
-use super::print::{text, time};
-use super::server::encoded;
+use super::print::words;
+use super::server::{encoded, read};
 use crate::failure::Failure;
 
 const TYPES: [&str; 11] = [
@@ -145,12 +148,13 @@ pub(super) fn run(WebhookArgs { on: OnBus { bus, server }, command }: &WebhookAr
     let source = |name: &str| Resource::new(server, path(name), "webhook source", name);
     match command {
         WebhookCommand::List => {
-            let row = |it: &Value| {
-                let kind = text(&it["verify"]["type"]);
-                [text(&it["name"]), kind, text(&it["path"]), time(&it["createdMs"])]
+            let answer = server.get(&all)?;
+            let WebhookSourceList { webhooks } = read(&answer)?;
+            let row = |it: Source| {
+                [it.name, words(it.verify.scheme), it.path, clock::rfc3339(it.created_ms)]
             };
             let head = ["WEBHOOK", "VERIFY", "PATH", "CREATED"];
-            server.out.table(head, &server.get(&all)?["webhooks"], row)
+            server.out.listing(head, &answer["webhooks"], webhooks.into_iter().map(row))
         }
         WebhookCommand::Show { name } => server.out.show(&server.get(&path(name))?),
         WebhookCommand::Create(args) => save(&source(&args.name), args, false),

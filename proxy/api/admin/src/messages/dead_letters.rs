@@ -9,12 +9,10 @@ mod selection;
 use std::sync::Arc;
 
 use api::{Call, Json, ListQuery, Result, Sort};
+use api_types::dead_letters::{ConsumerKind, ConsumerName, DeadLetterSource, DeadLetterSources};
 
 use crate::messages::state::State;
-use crate::messages::types::dead_letters::{
-    DeadLetterSource, DeadLetterSourceQuery, DeadLetterSources,
-};
-use crate::messages::types::trace::{ConsumerKind, ConsumerName};
+use crate::messages::types::dead_letters::DeadLetterSourceQuery;
 
 /// A source with a name that is unique among all kinds.
 type Row = (String, DeadLetterSource);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use admin::locate::{Located, PATIENCE};
 use admin::trace::{self as groups, GroupTrace};
 use api::{Call, Caller, GET, Json, Kind, READ, Result, SUBSCRIBE};
+use api_types::dead_letters::{ConsumerKind, ConsumerName};
 use bytes::Bytes;
 use flow_api::{FlowTrace, Flows};
 use futures_util::future::join_all;
@@ -16,8 +17,7 @@ use tokio::time::timeout;
 
 use crate::messages::state::State;
 use crate::messages::types::trace::{
-    ConsumerKind, ConsumerName, MessageTrace, StepKind, TraceConsumer, TraceDelivery, TraceState,
-    TraceStep,
+    MessageTrace, StepKind, TraceConsumer, TraceDelivery, TraceState, TraceStep,
 };
 use crate::messages::view::View;
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::{Error, Result};
+use api_types::archives::{Archive, DAYS_MAX};
 use definitions::keys::{archive_days, replay_details};
 use events::pattern::Dialect;
 use events::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::input::{Input, if_exists, last, milliseconds, page, seconds};
-use crate::archives::definition::{Archive, DAYS_MAX};
 use crate::archives::{changes, status};
 use crate::bridge::Bridge;
 use crate::bus::search;

@@ -11,12 +11,14 @@ use std::path::Path;
 
 use admin::text::counted;
 use anyhow::{Context as _, Result, bail, ensure};
+use api_types::archives::{Archive, ArchiveQueue, ArchiveStatus};
+use api_types::lists::Missing;
 use remoting::clock;
 use serde_json::{Value, json};
 
-use crate::events::change::warn;
-use crate::events::print::{list, say, text};
-use crate::events::server::{DryRun, Server, encoded};
+use crate::events::change::print_warnings;
+use crate::events::print::say;
+use crate::events::server::{DryRun, Server, encoded, read};
 use crate::events::sql::{Summary, first_row, write_parquet};
 use crate::progress::Progress;
 use crate::terminal::notice;
@@ -44,8 +46,8 @@ struct Export<'a> {
 }
 
 pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
-    let archive = server.get(&super::path(name))?;
-    let status = server.get(&format!("{}/status", super::path(name)))?;
+    let archive: Archive = read(&server.get(&super::path(name))?)?;
+    let status: ArchiveStatus = read(&server.get(&format!("{}/status", super::path(name)))?)?;
     if server.is_dry_run() {
         let action =
             format!("export the events of the archive {name} that {} lacks", dir.display());
@@ -55,38 +57,34 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
     // The status omits a broker that is down, but a query fails without it.
     first_row(server, &format!("SELECT offset FROM {table} WHERE offset < 0"))?;
     let mut identity =
-        json!({"archive": name, "topic": status["topic"], "createdMs": archive["createdMs"]});
+        json!({"archive": name, "topic": status.topic, "createdMs": archive.created_ms});
     // Without copies, the pattern also selects among the offsets that are already exported.
-    if archive["copyTopic"].is_null() && !archive["pattern"].is_null() {
-        identity["pattern"] = archive["pattern"].clone();
-        identity["dialect"] = archive["dialect"].clone();
-    }
-    if archive["copyTopic"].is_null() && !archive["expr"].is_null() {
-        identity["expr"] = archive["expr"].clone();
+    if archive.copy_topic.is_none() {
+        if let Some(pattern) = archive.pattern {
+            identity["pattern"] = pattern;
+            identity["dialect"] = json!(archive.dialect);
+        }
+        if let Some(expr) = archive.expr {
+            identity["expr"] = expr.into();
+        }
     }
     let unusable = || format!("cannot export to {}", dir.display());
     let _lock = claim(dir, &identity).with_context(unusable)?;
     let exported = exported(dir).with_context(unusable)?;
-    let number = |value: &Value| value.as_i64().unwrap_or(0);
-    if let Some(missing) = status["missing"].get(0) {
-        let broker = text(&missing["broker"]);
-        let reason = text(&missing["error"]);
+    if let Some(Missing { broker, error: reason }) = status.missing.into_iter().next() {
         return Err(anyhow::Error::from(admin::Error::BrokerUnavailable { broker, reason })
             .context("the export would be incomplete"));
     }
-    let event_bytes = (number(&status["bytes"]) / number(&status["events"]).max(1)).max(1);
+    let event_bytes = (status.bytes / status.events.max(1)).max(1);
     let span = (QUERY_BYTES / event_bytes).clamp(1, QUERY_OFFSETS_MAX);
-    let is_exact = status["isExact"] == true;
+    let is_exact = status.is_exact;
     let progress = Progress::start("exporting events");
     let mut export = Export { server, dir, table, span, is_exact, progress, events: 0, files: 0 };
 
     let mut parts = Vec::new();
-    for queue in list(&status["queues"]) {
-        let broker = text(&queue["broker"]);
-        let id = number(&queue["queue"]);
+    for ArchiveQueue { broker, queue, start, end } in status.queues {
+        let id = i64::from(queue);
         let done = exported.get(&stem(&broker, id)).copied().unwrap_or(0);
-        let start = number(&queue["start"]);
-        let end = number(&queue["end"]);
         ensure!(
             done <= end,
             "queue {id} of the broker `{broker}` is shorter than its exported part; export to a new folder"
@@ -108,16 +106,16 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
         finished += offsets.end.abs_diff(offsets.start);
         export.queue(&broker, id, offsets)?;
     }
-    warn(&status);
-    if number(&status["waiting"]) > 0 {
-        let waiting = counted(&status["waiting"], "event");
+    print_warnings(&status.warnings);
+    if status.waiting > 0 {
+        let waiting = counted(status.waiting, "event");
         notice(&format!(
             "warning: the archive had yet to examine {waiting} of its bus; export again later"
         ));
     }
     let result = json!({"events": export.events, "files": export.files});
-    let events = counted(&result["events"], "event");
-    let files = counted(&result["files"], "new file");
+    let events = counted(export.events, "event");
+    let files = counted(export.files, "new file");
     server.out.tell(&result, || say(&format!("exported {events} to {files} in {}", dir.display())))
 }
 

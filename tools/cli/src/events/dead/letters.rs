@@ -1,11 +1,12 @@
 //! Prints the dead letters of a bus or a flow.
 
 use anyhow::Result;
+use api_types::dead_letters::{DeadLetterItem, DeadLetterPage};
 use serde_json::{Map, Value, json};
 
 use crate::events::named;
-use crate::events::print::{list, text};
-use crate::events::server::{JSON, Server, encoded, refusal};
+use crate::events::print::text;
+use crate::events::server::{JSON, Server, encoded, read, refusal};
 use crate::manage::common::Output;
 use crate::output::{Format, Table};
 use crate::printable::Printable;
@@ -47,8 +48,8 @@ impl Route {
 /// The oldest dead letters of some routes.
 #[derive(Debug, Default)]
 struct Listing<'a> {
-    letters: Vec<(&'a Route, Value)>,
-    total: u64,
+    letters: Vec<(&'a Route, DeadLetterItem)>,
+    total: i64,
     warnings: Vec<String>,
 }
 
@@ -69,7 +70,7 @@ pub(super) fn print(
     }
 
     let Listing { letters, total, mut warnings } = listing;
-    if total > letters.len() as u64 {
+    if total > letters.len() as i64 {
         warnings.push(format!("{} of {total} dead letters are shown; see --limit", letters.len()));
     }
 
@@ -98,20 +99,21 @@ impl<'a> Listing<'a> {
         let path = format!("{}?{}", route.path, route.query(selection));
         let end = self.letters.len() + limit;
         let mut after = String::new();
-        let last_page = loop {
+        let (total, searched) = loop {
             let count = PAGE_ITEMS_MAX.min(end - self.letters.len());
             let page = server.get(&format!("{path}limit={count}&after={}", encoded(&after)))?;
-            self.letters.extend(list(&page["items"]).map(|letter| (route, letter.clone())));
+            let page: DeadLetterPage = read(&page)?;
+            self.letters.extend(page.items.into_iter().map(|letter| (route, letter)));
 
-            after = text(&page["next"]);
+            after = page.next.unwrap_or_default();
             if after.is_empty() || self.letters.len() >= end {
-                break page;
+                break (page.total, page.searched);
             }
         };
 
-        self.total += last_page["total"].as_u64().unwrap_or(0);
-        self.warnings.extend(last_page["searched"].as_u64().map(partly_searched));
-        self.letters.sort_by_key(|(_, letter)| letter["diedMs"].as_i64());
+        self.total += total;
+        self.warnings.extend(searched.map(partly_searched));
+        self.letters.sort_by_key(|(_, letter)| letter.died_ms);
         self.letters.truncate(limit);
         Ok(())
     }
@@ -122,7 +124,7 @@ impl<'a> Listing<'a> {
         let mut shortened = Vec::from_iter(of_route.map(|(_, letter)| letter));
 
         for letters in shortened.chunks_mut(REQUEST_POSITIONS_MAX) {
-            let positions = letters.iter().map(|letter| letter["position"].clone()).collect();
+            let positions = letters.iter().map(|letter| json!(letter.position)).collect();
             let query = route.query(&Map::from_iter([("ids".to_owned(), Value::Array(positions))]));
             let (status, body) =
                 server.send("GET", &format!("{}/export?{query}", route.path), JSON, "")?;
@@ -130,11 +132,9 @@ impl<'a> Listing<'a> {
                 return Err(refusal(status, &serde_json::from_slice(&body).unwrap_or_default()));
             }
 
-            for whole in serde_json::Deserializer::from_slice(&body).into_iter::<Value>() {
+            for whole in serde_json::Deserializer::from_slice(&body).into_iter::<DeadLetterItem>() {
                 let whole = whole?;
-                if let Some(letter) =
-                    letters.iter_mut().find(|it| it["position"] == whole["position"])
-                {
+                if let Some(letter) = letters.iter_mut().find(|it| it.position == whole.position) {
                     **letter = whole;
                 }
             }
@@ -143,40 +143,39 @@ impl<'a> Listing<'a> {
     }
 }
 
-fn row(route: &Route, letter: &Value, format: Format) -> Value {
-    let mut body =
-        letter["decoded"].as_str().or_else(|| letter["body"].as_str()).map(str::to_owned);
+fn row(route: &Route, letter: &DeadLetterItem, format: Format) -> Value {
+    let mut body = letter.decoded.as_ref().or(letter.body.as_ref()).cloned();
     if format == Format::Table {
-        let whole = body.unwrap_or_else(|| format!("({} bytes)", letter["size"]));
+        let whole = body.unwrap_or_else(|| format!("({} bytes)", letter.size));
         body = Some(match whole.char_indices().nth(BODY_CHARS_MAX) {
             Some((end, _)) => format!("{}…", &whole[..end]),
             None => whole,
         });
     }
 
-    let stage = text(&letter["stage"]);
+    let stage = letter.stage.as_deref().unwrap_or_default();
     let step = if stage.ends_with(')') { "step " } else { "" };
-    let line = letter["line"].as_u64().map(|line| format!(", line {line}")).unwrap_or_default();
+    let line = letter.line.map(|line| format!(", line {line}")).unwrap_or_default();
     json!({
-        "diedMs": letter["diedMs"],
-        "position": letter["position"],
-        "id": letter["id"],
+        "diedMs": letter.died_ms,
+        "position": letter.position,
+        "id": letter.id,
         "rule": route.rule,
         "target": stage,
-        "attempts": letter["attempts"],
+        "attempts": letter.attempts,
         "failedAt": format!("{step}{stage}{line}"),
-        "origin": letter["origin"],
-        "reason": letter["reason"],
+        "origin": letter.origin,
+        "reason": letter.reason,
         "body": body,
-        "type": letter["tag"],
-        "topic": letter["topic"],
-        "keys": letter["keys"],
-        "attributes": letter["attributes"],
-        "bodyBase64": letter["bodyBase64"],
+        "type": letter.tag,
+        "topic": letter.topic,
+        "keys": letter.keys,
+        "attributes": letter.attributes,
+        "bodyBase64": letter.body_base64,
     })
 }
 
-pub(super) fn partly_searched(count: u64) -> String {
+pub(super) fn partly_searched(count: usize) -> String {
     format!(
         "only the oldest {count} dead letters were searched; redrive or purge some of them to reach the others"
     )

@@ -2,11 +2,11 @@
 
 use admin::Admin;
 use anyhow::Result;
+use api_types::dead_letters::{ConsumerKind, ConsumerName, DeadLetterSource, DeadLetterSources};
 use serde_json::{Value, json};
 
 use crate::events::named;
-use crate::events::print::{list, text};
-use crate::events::server::{Server, encoded};
+use crate::events::server::{self, Server, encoded};
 use crate::manage::common::Output;
 use crate::output::Table;
 use crate::printable::Printable;
@@ -15,10 +15,9 @@ use crate::{discovery, failure, names};
 
 const COLUMNS: &str = "kind name rule target count oldest newest reason";
 
-/// Items as `GET /v1/dead-letters` returns them.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
-    pub(super) items: Vec<Value>,
+    pub(super) items: Vec<DeadLetterSource>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -33,18 +32,15 @@ impl Sources {
 pub(super) fn read(server: &Server, kind: &str, part: &str) -> Result<Sources> {
     let path = format!("/v1/dead-letters?kind={kind}&q={}&sort=name&limit=1000", encoded(part));
     let mut items = Vec::new();
-    let mut page = server.get(&path)?;
+    let mut page: DeadLetterSources = server::read(&server.get(&path)?)?;
     loop {
-        items.extend(list(&page["items"]).cloned());
-        let Some(after) = page["next"].as_str() else { break };
-        page = server.get(&format!("{path}&after={}", encoded(after)))?;
+        items.append(&mut page.items);
+        let Some(after) = &page.next else { break };
+        page = server::read(&server.get(&format!("{path}&after={}", encoded(after)))?)?;
     }
 
-    let unread = |broker: &Value| {
-        format!("cannot read {}: {}", text(&broker["broker"]), text(&broker["error"]))
-    };
-    let warnings = list(&page["warnings"]).map(text).chain(list(&page["missing"]).map(unread));
-    Ok(Sources { items, warnings: warnings.collect() })
+    let unread = page.missing.iter().map(|it| format!("cannot read {}: {}", it.broker, it.error));
+    Ok(Sources { items, warnings: page.warnings.into_iter().chain(unread).collect() })
 }
 
 /// Prints the number of dead letters of each group, rule target and flow.
@@ -92,44 +88,43 @@ fn all(server: &Server) -> Result<Sources> {
 
 async fn of_groups(admin: &Admin) -> Result<Sources> {
     let counts = admin.dead_letter_counts().await?;
-    let items = counts.value.into_iter().map(|(name, letters)| {
-        json!({
-            "kind": "group",
-            "name": name,
-            "count": letters.count,
-            "oldestMs": letters.oldest_ms,
-            "newestMs": letters.newest_ms,
-        })
+    let items = counts.value.into_iter().map(|(name, letters)| DeadLetterSource {
+        consumer: ConsumerName::new(ConsumerKind::Group, name),
+        count: letters.count,
+        oldest_ms: letters.oldest_ms,
+        newest_ms: letters.newest_ms,
+        reasons: Vec::new(),
     });
     Ok(Sources { items: items.collect(), warnings: counts.warnings })
 }
 
 fn of_pipelines(server: &Server) -> Result<Sources> {
     let mut sources = read(server, "rule", "")?;
-    sources.items.sort_by_key(|source| text(&source["bus"]));
+    sources.items.sort_by(|a, b| a.consumer.bus.cmp(&b.consumer.bus));
     sources.add(read(server, "flow", "")?);
     Ok(sources)
 }
 
 fn group_names(groups: &mut Sources) -> Vec<&mut String> {
-    let names = groups.items.iter_mut().filter_map(|source| match source.get_mut("name") {
-        Some(Value::String(name)) => Some(name),
-        _ => None,
-    });
-    names.collect()
+    groups.items.iter_mut().map(|source| &mut source.consumer.name).collect()
 }
 
 /// The kind and the name are the flag and its value that select the dead letters.
-fn row(source: &Value) -> Value {
-    let is_rule = source["kind"] == "rule";
+fn row(source: &DeadLetterSource) -> Value {
+    let ConsumerName { kind, name, bus, target } = &source.consumer;
+    let (kind, name, rule) = match kind {
+        ConsumerKind::Group => ("group", Some(name), None),
+        ConsumerKind::Rule => ("bus", bus.as_ref(), Some(name)),
+        ConsumerKind::Flow => ("flow", Some(name), None),
+    };
     json!({
-        "kind": if is_rule { "bus".to_owned() } else { text(&source["kind"]) },
-        "name": source[if is_rule { "bus" } else { "name" }],
-        "rule": is_rule.then_some(&source["name"]),
-        "target": source["target"],
-        "count": source["count"],
-        "oldestMs": source["oldestMs"],
-        "newestMs": source["newestMs"],
-        "reason": source["reasons"][0]["reason"],
+        "kind": kind,
+        "name": name,
+        "rule": rule,
+        "target": target,
+        "count": source.count,
+        "oldestMs": source.oldest_ms,
+        "newestMs": source.newest_ms,
+        "reason": source.reasons.first().map(|it| &it.reason),
     })
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin::locate::{PATIENCE, Position};
 use api::{Call, Caller, Error, Json, Kind, Lines, Result, SUBSCRIBE, VIEW};
+use api_types::dead_letters::{ConsumerKind, ConsumerName, DeadLetterSource, SettledEvents};
 use flow_api::{DeadLetter, Flows, RedriveQuery, Settlement};
 use futures_util::future::join_all;
 use futures_util::stream;
@@ -15,10 +16,8 @@ use super::item::{self, Sources};
 use super::selection::{EventSelection, export_limit, query_of};
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{
-    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection, DeadLetterSource,
-    SettledEvents,
+    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection,
 };
-use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES};
 
 /// The number of a flow's oldest dead letters from which its reasons are counted.

@@ -9,6 +9,7 @@ use admin::record::Contents;
 use admin::scan::Select;
 use api::guard::guard;
 use api::{Call, Caller, Error, Json, Kind, Lines, Missing, Result, VIEW};
+use api_types::dead_letters::{ConsumerKind, ConsumerName, DeadLetterSource};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::name::dead_letter_topic;
 use protocol::properties::name::RETRY_TOPIC;
@@ -21,10 +22,8 @@ use crate::messages::filter::Filter;
 use crate::messages::state::{State, require_readable};
 use crate::messages::types::dead_letters::{
     DeadLetterChange, DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection,
-    DeadLetterSource,
 };
 use crate::messages::types::messages::Message;
-use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES, View};
 
 /// The number of dead letters that an export reads at a time.

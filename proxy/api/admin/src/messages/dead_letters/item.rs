@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use api_types::dead_letters::{DeadLetterReason, DeadLetterSource};
 use events::event::Event;
 
-use crate::messages::types::dead_letters::{DeadLetterItem, DeadLetterReason};
+use crate::messages::types::dead_letters::DeadLetterItem;
 use crate::messages::view;
 
 /// The number of reasons that a source lists.
 const REASONS_MAX: usize = 5;
 
 /// The sources of one kind, and warnings about those that could not be read.
-pub(super) type Sources =
-    (Vec<crate::messages::types::dead_letters::DeadLetterSource>, Vec<String>);
+pub(super) type Sources = (Vec<DeadLetterSource>, Vec<String>);
 
 pub(super) fn of_event(
     position: String,

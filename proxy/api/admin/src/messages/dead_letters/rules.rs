@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use admin::locate::{PATIENCE, Position};
 use api::{Call, Caller, Error, Json, Kind, Lines, READ, Result, VIEW};
+use api_types::dead_letters::{ConsumerKind, ConsumerName, DeadLetterSource, SettledEvents};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::offsets::Offsets;
@@ -15,10 +16,9 @@ use super::item::{self, Sources};
 use super::selection::{EventSelection, export_limit, limited, query_of};
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{
-    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection, DeadLetterSource,
-    RuleDeadLetterQuery, RuleRedriveQuery, SettledEvents, TargetQuery,
+    DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection, RuleDeadLetterQuery,
+    RuleRedriveQuery, TargetQuery,
 };
-use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES};
 
 /// The time at which an event became a dead letter, its queue and its offset.

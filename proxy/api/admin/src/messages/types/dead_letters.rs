@@ -1,11 +1,12 @@
 //! The types of the routes for dead letters.
 
-use std::collections::BTreeMap;
-
+use admin::record::Parts;
+use api_types::dead_letters::{self, ConsumerKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::trace::{ConsumerKind, ConsumerName};
+pub(crate) type DeadLetterItem = dead_letters::DeadLetterItem<Parts>;
+pub(crate) type DeadLetterPage = dead_letters::DeadLetterPage<Parts>;
 
 /// The query of `GET /v1/dead-letters`.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -20,42 +21,6 @@ pub(crate) struct DeadLetterSourceQuery {
     pub(crate) limit: Option<usize>,
     /// The `next` of the previous page.
     pub(crate) after: Option<String>,
-}
-
-/// The answer of `GET /v1/dead-letters`: the groups, rule targets and flows that have dead letters.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct DeadLetterSources {
-    pub(crate) items: Vec<DeadLetterSource>,
-    pub(crate) next: Option<String>,
-    /// The number of items on all pages.
-    pub(crate) total: usize,
-    /// The number of their dead letters.
-    pub(crate) dead_letters: i64,
-    /// The brokers that did not answer.
-    pub(crate) missing: Vec<api::Missing>,
-    /// The buses and flows whose dead letters could not be read, or not counted completely.
-    pub(crate) warnings: Vec<String>,
-}
-
-/// A consumer with dead letters that have not been redriven or purged.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct DeadLetterSource {
-    #[serde(flatten)]
-    pub(crate) consumer: ConsumerName,
-    pub(crate) count: i64,
-    pub(crate) oldest_ms: Option<i64>,
-    pub(crate) newest_ms: Option<i64>,
-    /// The most frequent reasons among the dead letters that were read. Brokers record no reason for a group.
-    pub(crate) reasons: Vec<DeadLetterReason>,
-}
-
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct DeadLetterReason {
-    pub(crate) reason: String,
-    pub(crate) count: i64,
 }
 
 /// The query of a list or an export of dead letters.
@@ -89,80 +54,6 @@ pub(crate) struct RuleDeadLetterQuery {
     /// Lists the newest dead letters first.
     #[serde(default)]
     pub(crate) newest: bool,
-}
-
-/// The dead letters of one consumer that have not been redriven or purged, oldest first.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct DeadLetterPage {
-    pub(crate) items: Vec<DeadLetterItem>,
-    pub(crate) next: Option<String>,
-    pub(crate) total: i64,
-    /// Present if the filter was applied to only this many of the oldest dead letters of a rule or a flow.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) searched: Option<usize>,
-    /// The brokers that did not answer.
-    pub(crate) missing: Vec<api::Missing>,
-}
-
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct DeadLetterItem {
-    /// `BROKER:QUEUE:OFFSET` in the dead-letter topic. It selects the dead letter for a redrive or a purge.
-    pub(crate) position: String,
-    /// The id of the message or event.
-    pub(crate) id: String,
-    /// The topic from which the message was consumed, if it is known.
-    pub(crate) topic: Option<String>,
-    pub(crate) died_ms: i64,
-    pub(crate) attempts: Option<i64>,
-    /// The last error of a rule's target, or the error of a flow's step.
-    pub(crate) reason: Option<String>,
-    /// The target of a rule, or the step of a flow, such as `2 (function)`.
-    pub(crate) stage: Option<String>,
-    /// For a rule, the reason why the delivery was abandoned. For a flow, `error`, `late` or `future`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) cause: Option<String>,
-    /// The rule whose target has failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rule: Option<String>,
-    /// The id of a rule's delivery.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) delivery: Option<String>,
-    /// The HTTP status of the last attempt of a rule's target.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) status: Option<u16>,
-    /// The tag of a message, or the type of an event.
-    pub(crate) tag: Option<String>,
-    pub(crate) keys: Vec<String>,
-    /// The size of the whole body or event data.
-    pub(crate) size: usize,
-    /// Whether only the first 512 bytes are included. An export has whole bodies.
-    pub(crate) truncated: bool,
-    /// The body is absent if the user may read neither the original topic nor the dead-letter topic, or is denied the
-    /// original topic.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) body: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) body_base64: Option<String>,
-    /// The data of an event as JSON, if a schema has decoded it. It is shortened like the body.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) decoded: Option<String>,
-    /// The attributes of an event. Only an export has them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) attributes: Option<BTreeMap<String, String>>,
-    /// The source message of a flow, as `TOPIC/BROKER/QUEUE/OFFSET`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) origin: Option<String>,
-    /// The line in the JavaScript or SQL of the flow's step.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) line: Option<u32>,
-    /// True if the value of a group's dead letter is null.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) tombstone: Option<bool>,
-    /// Set if a group's dead letter was written as a Kafka record.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) record: Option<admin::record::Parts>,
 }
 
 /// The body of a redrive or a purge. `{}` selects all dead letters.
@@ -208,24 +99,4 @@ pub(crate) struct RuleRedriveQuery {
 pub(crate) struct TargetQuery {
     /// Selects only the dead letters of this target.
     pub(crate) target: Option<String>,
-}
-
-/// The result of a redrive or a purge for a rule or a flow.
-#[derive(Debug, Clone, Default, Serialize, JsonSchema)]
-pub(crate) struct SettledEvents {
-    /// The number of dead letters that were redriven or purged, or that a dry run selects.
-    pub(crate) count: u64,
-    /// The number of selected dead letters of a rule that stay, because they cannot be delivered.
-    pub(crate) kept: u64,
-    /// The reasons why dead letters stay.
-    pub(crate) warnings: Vec<String>,
-    /// The number of events that a flow has stored as dead letters again. A rule delivers later, so it reports 0.
-    pub(crate) failed: u64,
-    /// The number of those that are late for their stateful step.
-    pub(crate) late: u64,
-    /// In a dry run, the data that the redriven events would overwrite.
-    pub(crate) losses: Vec<String>,
-    /// Present if the filter was applied to only this many of the oldest dead letters.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) searched: Option<usize>,
 }

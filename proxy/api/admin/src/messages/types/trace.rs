@@ -1,5 +1,6 @@
 //! The answer of `GET /v1/topics/{topic}/messages/{id}/trace`.
 
+use api_types::dead_letters::ConsumerName;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -17,37 +18,6 @@ pub(crate) struct MessageTrace {
     pub(crate) timeline: Vec<TraceStep>,
     /// The parts of the history that could not be read.
     pub(crate) warnings: Vec<String>,
-}
-
-/// The type of a consumer of messages.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, serde::Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum ConsumerKind {
-    Group,
-    Rule,
-    Flow,
-}
-
-/// A consumer group, a rule or one of its targets, or a flow.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ConsumerName {
-    pub(crate) kind: ConsumerKind,
-    pub(crate) name: String,
-    /// The bus of a rule.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) bus: Option<String>,
-    /// The target of a rule.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) target: Option<String>,
-}
-
-impl ConsumerName {
-    pub(crate) fn new(kind: ConsumerKind, name: String) -> Self {
-        Self { kind, name, bus: None, target: None }
-    }
 }
 
 /// The state of a message in one consumer.
