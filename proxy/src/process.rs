@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use auth::{Asks, Credentials};
 use backend::Backend;
 use backend::cluster::Cluster;
-use catalog_api::{CatalogExtension, Catalogs, DeclaredFormats};
+use catalog_api::{CatalogExtension, Catalogs};
 use definitions::{Definitions, Vault};
 use flow_api::Flows;
 use futures_util::FutureExt as _;
@@ -216,7 +216,7 @@ fn serve(
     if let Some(events) = &events {
         spawn_events(events, &gateway.ending, &mut serving);
     }
-    serving.spawn(catalog_api::register_formats(catalogs.clone()));
+    serving.spawn(catalog_api::migrate_formats(catalogs.clone()));
     serving.spawn(catalog_api::sample_periodically(catalogs));
     let announced = shutdown.child_token();
     let reporting = reports::run(
@@ -281,9 +281,7 @@ fn bridge_of(
         vault = vault.with_own_key(path)?;
     }
     let settings = config.event_settings(remote.map(|it| it.cluster().clone()));
-    let formats = Box::<DeclaredFormats>::default();
-    let definitions =
-        Arc::new(Definitions::new(gateway.backend.clone(), vault, kinds(), Some(formats)));
+    let definitions = Arc::new(Definitions::new(gateway.backend.clone(), vault, kinds()));
     let subjects = Arc::new(Subjects::new(definitions, settings.cluster.clone()));
 
     let ending = gateway.ending.clone();

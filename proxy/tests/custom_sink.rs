@@ -118,7 +118,7 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         cluster: None,
     };
     let definitions =
-        Arc::new(Definitions::new(Arc::new(local), Vault::default(), rules::KINDS.to_vec(), None));
+        Arc::new(Definitions::new(Arc::new(local), Vault::default(), rules::KINDS.to_vec()));
     let subjects = Arc::new(Subjects::new(definitions.clone(), None));
     let bridge = Bridge::new(subjects, "test", shutdown.clone(), settings, Vec::new());
     tokio::spawn(definitions.run(shutdown));

@@ -7,6 +7,7 @@ mod documents;
 mod figures;
 mod formats;
 mod lineage;
+mod migration;
 mod permissions;
 mod records;
 mod schema_names;

@@ -28,6 +28,11 @@ pub trait Declaration:
     fn key(&self) -> String;
     fn revision(&mut self) -> &mut Option<i64>;
     fn check(&self) -> Result<(), Invalid>;
+
+    /// The channel, the type and the format, if this kind can have a format.
+    fn format(&mut self) -> Option<(&Channel, Option<&str>, &mut Option<Format>)> {
+        None
+    }
 }
 
 /// All declarations, in the form of a manifest.
@@ -207,6 +212,13 @@ impl TypeRef {
     }
 }
 
+impl ChannelDeclaration {
+    pub fn new(channel: Channel) -> Self {
+        let (owner, description, labels, format, revision) = Default::default();
+        Self { channel, owner, description, labels, format, revision }
+    }
+}
+
 impl TypeDeclaration {
     /// Adds the newest version of a stored schema.
     pub fn with_schema(self, stored: Option<&Schema>) -> Self {
@@ -323,6 +335,10 @@ impl Declaration for ChannelDeclaration {
         &mut self.revision
     }
 
+    fn format(&mut self) -> Option<(&Channel, Option<&str>, &mut Option<Format>)> {
+        Some((&self.channel, None, &mut self.format))
+    }
+
     fn check(&self) -> Result<(), Invalid> {
         self.format.as_ref().map(Format::compile).transpose()?;
         check_common(&Self { format: None, ..self.clone() }, self.owner.as_deref(), &self.labels)
@@ -338,6 +354,10 @@ impl Declaration for TypeDeclaration {
 
     fn revision(&mut self) -> &mut Option<i64> {
         &mut self.revision
+    }
+
+    fn format(&mut self) -> Option<(&Channel, Option<&str>, &mut Option<Format>)> {
+        Some((&self.channel, Some(&self.name), &mut self.format))
     }
 
     fn check(&self) -> Result<(), Invalid> {

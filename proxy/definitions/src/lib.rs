@@ -22,6 +22,6 @@ pub use diff::{Diff, IfExists};
 pub use records::{ATTEMPTS_MAX, Records, Slot};
 pub use routes::routes;
 pub use shared::ConnectionError;
-pub use store::{Definitions, FormatSource, Observer, Snapshot, WRITE_ATTEMPTS_MAX, contended};
+pub use store::{Definitions, Observer, Snapshot, WRITE_ATTEMPTS_MAX, contended};
 pub use vault::{KeyFileError, Vault, make_key};
 pub use worker::Versioned;

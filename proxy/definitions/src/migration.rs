@@ -1,10 +1,78 @@
 //! Reads the definitions that earlier releases have stored, and keeps their meaning when they are saved again.
 
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
 use api::{Error, Result};
 use connector::{Connector, written};
 use events::rule::{Parameter, Target};
 use events::webhook::Source;
+use json::Exact;
+use registry::Format;
+use registry::name::Scope;
+use serde::Deserialize;
 use serde_json::Value;
+
+use crate::keys::decode_part;
+
+/// The formats inside the declarations of the catalogue, where they are up to storage format 23 and at cluster level 1.
+/// Such a format replaces the setting of its subject, until the catalogue has moved it there.
+#[derive(Debug, Default)]
+pub(crate) struct DeclaredFormats {
+    formats: BTreeMap<Scope, Format>,
+    /// The declarations of buses, with or without a format.
+    of_buses: BTreeSet<Scope>,
+}
+
+#[derive(Deserialize)]
+struct Declaration {
+    format: Option<Format>,
+}
+
+impl DeclaredFormats {
+    /// Applies a changed record, which is `None` if it was deleted. Other records than declarations are ignored.
+    pub(crate) fn change(&mut self, key: &str, record: Option<&Exact>) {
+        let Some(scope) = scope_of(key) else { return };
+        if record.is_none() {
+            self.of_buses.remove(&scope);
+        } else if scope.bus().is_some() {
+            self.of_buses.insert(scope.clone());
+        }
+
+        let text = record.and_then(|record| record["definition"].as_str());
+        match text.and_then(|text| serde_json::from_str::<Declaration>(text).ok()?.format) {
+            Some(format) => self.formats.insert(scope, format),
+            None => self.formats.remove(&scope),
+        };
+    }
+
+    pub(crate) fn get(&self, scope: &Scope) -> Option<&Format> {
+        self.formats.get(scope)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Scope, Format)> {
+        self.formats.iter().map(|(scope, format)| (scope.clone(), format.clone()))
+    }
+
+    /// Leaves out the formats of a topic whose bus has a declaration in their place.
+    pub(crate) fn in_effect(&self, buses: &HashMap<String, String>) -> Vec<(Scope, Format)> {
+        let is_replaced = |scope: &Scope| {
+            let bus = scope.topic().and_then(|topic| buses.get(topic));
+            bus.is_some_and(|bus| {
+                self.of_buses.contains(&Scope::new(format!("bus:{bus}"), scope.kind.as_deref()))
+            })
+        };
+        self.all().filter(|(scope, _)| !is_replaced(scope)).collect()
+    }
+}
+
+fn scope_of(key: &str) -> Option<Scope> {
+    if let Some(channel) = key.strip_prefix("catalog/channel/") {
+        return Some(Scope::new(decode_part(channel), None));
+    }
+    let name = decode_part(key.strip_prefix("catalog/type/")?);
+    let (channel, kind) = name.split_once('/')?;
+    Some(Scope::new(channel.to_owned(), Some(kind)))
+}
 
 /// Parses the record of a webhook source. Release 0.5.0 stores `computed`, but does not depend on it.
 pub(crate) fn webhook_source(mut record: Value) -> serde_json::Result<Source> {

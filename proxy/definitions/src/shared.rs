@@ -1,13 +1,15 @@
 //! The parsed definitions to which those of other kinds refer: buses, connections, API destinations and subjects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination};
 use json::Exact;
-use registry::Registry;
+use registry::name::Scope;
+use registry::{Formats, Registry};
 use serde::de::DeserializeOwned;
 
+use crate::migration::DeclaredFormats;
 use crate::secret_fields::{self, RecordError};
 
 /// The reason why a connection is not available.
@@ -25,6 +27,7 @@ pub(crate) struct Shared {
     pub(crate) connections: BTreeMap<String, Result<Arc<Connection>, RecordError>>,
     pub(crate) destinations: BTreeMap<String, Destination>,
     pub(crate) registry: Arc<Registry>,
+    pub(crate) declared_formats: DeclaredFormats,
 }
 
 impl Shared {
@@ -59,6 +62,32 @@ impl Shared {
     pub(crate) fn buses(&self) -> Vec<Bus> {
         let default = (!self.buses.contains_key(DEFAULT_BUS)).then(|| Bus::named(DEFAULT_BUS));
         default.into_iter().chain(self.buses.values().cloned()).collect()
+    }
+
+    /// The first bus of each topic that has one.
+    pub(crate) fn buses_by_topic(&self) -> HashMap<String, String> {
+        self.buses().into_iter().rev().map(|bus| (bus.topic().to_owned(), bus.name)).collect()
+    }
+
+    /// The formats by topic. An unchanged format keeps the decoder that it has in `earlier`.
+    pub(crate) fn formats(&self, earlier: &Formats) -> Formats {
+        let buses = self.buses_by_topic();
+        let declared = self.declared_formats.in_effect(&buses);
+        let mut all = Vec::from_iter(self.registry.formats().chain(declared));
+        // The format of a bus replaces that of its topic.
+        all.sort_by_key(|(scope, _)| scope.bus().is_some());
+
+        let topic_of = |scope: &Scope| match scope.bus() {
+            Some(bus) => self.bus(bus).map(|bus| bus.topic().to_owned()),
+            None => scope.topic().map(str::to_owned),
+        };
+        let mut formats = Formats::new(self.registry.clone(), buses);
+        for (scope, format) in all {
+            if let Some(topic) = topic_of(&scope) {
+                formats.insert(&topic, scope.kind.as_deref(), format, earlier);
+            }
+        }
+        formats
     }
 
     pub(crate) fn connection(&self, name: &str) -> Result<Arc<Connection>, ConnectionError> {

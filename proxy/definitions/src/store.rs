@@ -1,6 +1,6 @@
 //! This proxy's copy of the stored definitions: reading it, writing to it, and keeping it current.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -11,10 +11,10 @@ use backend::{Backend, Failed};
 use events::rule::{Bus, Connection, Destination};
 use futures_util::future::BoxFuture;
 use json::Exact;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use protocol::body::history::SecretsReport;
-use registry::name::Owner;
-use registry::{Formats, Registry};
+use registry::name::{Owner, Scope};
+use registry::{Format, Formats, Registry};
 use remoting::clock;
 use remoting::process::Shutdown;
 use serde::Serialize;
@@ -53,11 +53,6 @@ pub trait Observer: fmt::Debug + Send + Sync {
     fn records_changed(&self, changes: Vec<(String, Option<Exact>)>);
 }
 
-/// Adds the formats that another crate declares to the registry.
-pub trait FormatSource: fmt::Debug + Send + Sync {
-    fn formats(&self, definitions: &Arc<Definitions>) -> Arc<Formats>;
-}
-
 /// The definitions that this proxy has read.
 #[derive(Debug)]
 pub struct Definitions {
@@ -68,7 +63,8 @@ pub struct Definitions {
     sealing: Sealing,
     shared: RwLock<Shared>,
     enforces_topics: AtomicU8,
-    format_source: Option<Box<dyn FormatSource>>,
+    /// With the count of changes at which they were read.
+    formats: RwLock<(Option<u64>, Arc<Formats>)>,
     /// The lock is held while changes are applied, so that no earlier change follows a later one.
     observer: Mutex<Option<Weak<dyn Observer>>>,
     /// The kinds of [`crate::Records`], each with its snapshot once it is watched.
@@ -89,12 +85,7 @@ pub struct Definitions {
 
 impl Definitions {
     /// `kinds` must have every kind of definition, or a deletion would miss its dependents.
-    pub fn new(
-        backend: Arc<Backend>,
-        vault: Vault,
-        kinds: Vec<Kind>,
-        format_source: Option<Box<dyn FormatSource>>,
-    ) -> Self {
+    pub fn new(backend: Arc<Backend>, vault: Vault, kinds: Vec<Kind>) -> Self {
         Self {
             records: ConfigStore::new(backend.clone(), CONFIG),
             sealing: Sealing::new(vault, backend.clone()),
@@ -102,7 +93,7 @@ impl Definitions {
             kinds,
             shared: RwLock::default(),
             enforces_topics: AtomicU8::new(UNKNOWN),
-            format_source,
+            formats: RwLock::default(),
             observer: Mutex::default(),
             snapshots: Mutex::default(),
             changes: AtomicU64::new(0),
@@ -114,11 +105,8 @@ impl Definitions {
     }
 
     /// A copy for a process that only checks messages against schemas. It has no key for secrets, and stores nothing.
-    pub fn of_schemas(backend: Arc<Backend>, format_source: Box<dyn FormatSource>) -> Self {
-        Self {
-            has_only_schemas: true,
-            ..Self::new(backend, Vault::default(), Vec::new(), Some(format_source))
-        }
+    pub fn of_schemas(backend: Arc<Backend>) -> Self {
+        Self { has_only_schemas: true, ..Self::new(backend, Vault::default(), Vec::new()) }
     }
 
     /// Sets the observer. It gets no earlier changes, so this must precede the first read.
@@ -206,16 +194,50 @@ impl Definitions {
         (self.registry(), revision)
     }
 
-    /// The registry with the declared formats, as far as this proxy has read them.
-    pub fn formats(self: &Arc<Self>) -> Arc<Formats> {
-        match &self.format_source {
-            Some(source) => source.formats(self),
-            None => Arc::new(Formats::new(self.registry(), HashMap::new())),
+    /// The format of exactly this scope.
+    pub fn format(&self, scope: &Scope) -> Option<Format> {
+        let shared = self.shared.read();
+        shared.declared_formats.get(scope).cloned().or_else(|| shared.registry.format(scope))
+    }
+
+    /// All formats, in the order of their scopes.
+    pub fn all_formats(&self) -> BTreeMap<Scope, Format> {
+        let shared = self.shared.read();
+        shared.registry.formats().chain(shared.declared_formats.all()).collect()
+    }
+
+    /// The format that a declaration still has, in the form of an earlier release.
+    pub fn declared_format(&self, scope: &Scope) -> Option<Format> {
+        self.shared.read().declared_formats.get(scope).cloned()
+    }
+
+    /// The scopes to which such a format applies.
+    pub fn declared_scopes(&self) -> Vec<Scope> {
+        let shared = self.shared.read();
+        let declared = shared.declared_formats.in_effect(&shared.buses_by_topic());
+        declared.into_iter().map(|(scope, _)| scope).collect()
+    }
+
+    /// The registry with its compiled formats, as far as this proxy has read it.
+    pub fn formats(&self) -> Arc<Formats> {
+        let changes = Some(self.change_count());
+        let known = self.formats.read().clone();
+        if known.0 >= changes {
+            return known.1;
         }
+
+        // One thread does the work after a change.
+        let known = self.formats.upgradable_read();
+        if known.0 >= changes {
+            return known.1.clone();
+        }
+        let formats = Arc::new(self.shared.read().formats(&known.1));
+        *RwLockUpgradableReadGuard::upgrade(known) = (changes, formats.clone());
+        formats
     }
 
     /// Like [`Self::formats`], with every change that any proxy has acknowledged so far.
-    pub async fn current_formats(self: &Arc<Self>) -> Arc<Formats> {
+    pub async fn current_formats(&self) -> Arc<Formats> {
         Box::pin(self.catch_up()).await;
         self.formats()
     }
@@ -522,6 +544,7 @@ impl Definitions {
             let (kind, name) = key.split_once('/').unwrap_or((&key, ""));
             count += u64::from(kind != CLAIM);
             let value = self.sealing.open_change(&key, value);
+            shared.declared_formats.change(&key, value.as_ref());
 
             if Registry::has_key(&key) {
                 let registry = Arc::make_mut(&mut shared.registry);

@@ -14,7 +14,6 @@ use backend::cluster::Cluster;
 use backend::own_master::OwnMaster;
 use broker_core::broker::Broker;
 use broker_state::config::Config;
-use catalog_api::DeclaredFormats;
 use definitions::Definitions;
 use parking_lot::Mutex;
 use protocol::body::history::ProxyUpdate;
@@ -98,8 +97,7 @@ impl Running {
         let cluster = cluster.named(&config.cluster).with_tls(tls).with_auth(&settings.access)?;
         let backend = Arc::new(Backend::Cluster(Arc::new(cluster.with_own_master(own_master))));
 
-        let formats = Box::<DeclaredFormats>::default();
-        let definitions = Arc::new(Definitions::of_schemas(backend.clone(), formats));
+        let definitions = Arc::new(Definitions::of_schemas(backend.clone()));
         let schemas = definitions.clone().run(end.clone());
         let subjects = Arc::new(Subjects::new(definitions, None));
         let changes = Arc::<PendingChanges>::default();

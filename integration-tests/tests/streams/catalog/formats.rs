@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::support::{Api, becomes, items, lines, start};
 
-/// With `--framing`, the schema becomes a declared format.
+/// With `--framing`, the schema becomes a format.
 const DECLARE: &str = "schema create --topic orders --framing auto";
 
 /// The message `Refund` with the `order_id` 2^53 + 1, and the start of it.

@@ -6,7 +6,6 @@ use integration_tests::shell::printed;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::records::store;
 use super::support::{Api, becomes, items, lines, start};
 
 /// An Avro record whose fields are integers.
@@ -133,8 +132,8 @@ types: [{channel: 'topic:orders', type: paid}, {channel: 'topic:orders', type: o
 }
 
 #[test]
-fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
-    let (server, api) = start();
+fn a_format_takes_only_its_own_versions_with_it() {
+    let (_server, api) = start();
     let [a, b, c] = ["a", "b", "c"].map(|it| record(&[it]));
     let set = |format: Value| {
         let body = json!({"channel": "topic:orders", "format": format});
@@ -157,23 +156,50 @@ fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
     assert_eq!(versions(&api, "format:topic:orders"), ["1 true", "2"]);
     api.shell.ok("schema delete --topic orders --yes", "");
     assert_eq!(versions(&api, "format:topic:orders"), ["1 true", "2 true"]);
+}
 
-    // This declaration is stored without its subject. Its first import uses the second.
-    let outer =
-        json!({"type": "record", "name": "Outer", "fields": [{"name": "o", "type": "Order"}]});
-    let format = json!({"avro": r#"["null", "Outer"]"#, "imports": {"a.avsc": outer.to_string(), "b.avsc": a}});
-    let declared = json!({"channel": "topic:old", "format": format});
-    store(
-        server.0.broker,
-        &[(
-            "catalog/channel/topic%3Aold".into(),
-            json!({"revision": 1, "definition": declared.to_string()}),
-        )],
+#[test]
+fn a_format_is_a_view_of_the_setting_of_a_subject() {
+    let (_server, api) = start();
+    api.shell.ok("pub orders --tag paid", "\u{8}\u{7}");
+    let decoded = || api.shell.ok("sub orders --since start --no-follow --decode", "");
+    let formats = || api.get("/v1/catalog/formats")["items"].take();
+    let proto = |field: &str| {
+        format!("syntax = 'proto3'; message A {{}} message B {{ int32 {field} = 1; }}")
+    };
+
+    let create = "schema create --subject orders-value -f - --schema-format protobuf";
+    api.shell.fails(&format!("{create} --framing none"), &proto("id"), &["decoding.message"]);
+    ok(&api, &format!("{create} --message B"), &proto("id"));
+    becomes("{\"id\":7}\n", decoded);
+    ok(&api, create, &proto("total"));
+    becomes("{\"total\":7}\n", decoded);
+    assert_eq!(formats()[0]["format"], json!({"protobuf": proto("total"), "message": "B"}));
+    assert_eq!(api.show("topic:orders", "paid")["channelFormat"], formats()[0]["format"]);
+
+    // An export has the setting once, so an edit of the format is not undone.
+    assert!(api.shell.ok("export", "").contains("decoding:"));
+    ok(&api, "schema update --topic orders --framing none", "");
+    assert_eq!(api.get("/v1/subjects/orders-value")["decoding"]["framing"], "none");
+    assert_eq!(versions(&api, "orders-value"), ["1", "2"]);
+    assert!(!api.shell.ok("export", "").contains("decoding:"));
+
+    ok(&api, "schema delete --subject orders-value --yes", "");
+    assert_eq!(formats(), json!([]));
+}
+
+#[test]
+fn a_removed_format_leaves_the_versions_that_a_flow_uses() {
+    let (_server, api) = start();
+    api.shell.apply("channels: [{channel: 'topic:orders', format: {avro: '\"int\"'}}]");
+    api.shell.apply(
+        "flows: [{name: ids, source: {type: rocketmq, config: {topic: orders}},
+  steps: [{encode: {subject: orders-value}}], targets: [{name: out, type: rocketmq, config: {topic: out}}]}]",
     );
-    becomes(["1"], || versions(&api, "old-value"));
-    ok(&api, "schema delete --subject old-value --yes", "");
-    api.shell.apply(&json!({"channels": [declared]}).to_string());
-    assert_eq!(versions(&api, "old-value"), ["1 true"]);
+
+    api.shell.apply("channels: [{channel: 'topic:orders'}]");
+    assert_eq!(api.get("/v1/catalog/formats")["items"], json!([]));
+    assert_eq!(versions(&api, "orders-value"), ["1"]);
 }
 
 #[test]

@@ -7,14 +7,25 @@ use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration, TypeDeclaration};
 use catalog::viewer::Viewer as _;
 use formats::Format;
+use registry::name::Scope;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
-use crate::decoding::{DeclaredFormat, declared, record_of};
 use crate::state::Catalogs;
 use crate::store::Store;
-use crate::{registration, save, store};
+use crate::{format, migration, save, store};
+
+/// The format of a type, or of all types of a channel that have none of their own.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeclaredFormat {
+    channel: Channel,
+    /// The event type or the tag. Without it, the format applies to the whole channel.
+    #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    format: Format,
+}
 
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct DeclaredFormats {
@@ -31,7 +42,11 @@ pub(crate) struct FormatQuery {
 }
 
 pub(crate) async fn list(catalogs: Arc<Catalogs>, call: Call) -> Result<Json<DeclaredFormats>> {
-    let mut items = declared(&catalogs.current_store().await?.definitions);
+    let all = catalogs.current_store().await?.definitions.all_formats();
+    let item = |(Scope { channel, kind: name }, format)| {
+        Some(DeclaredFormat { channel: channel.parse().ok()?, name, format })
+    };
+    let mut items = Vec::from_iter(all.into_iter().filter_map(item));
     items.retain(|it| Access(&call.caller).may_read(&it.channel));
     Ok(Json(DeclaredFormats { items }))
 }
@@ -47,11 +62,11 @@ fn inherited<D: Declaration>(store: &Store, of: &FormatQuery) -> Option<D> {
 }
 
 /// The declaration that applies to a type or a channel, with the revision that a change must name.
-fn stored<D: Declaration>(store: &Store, of: &FormatQuery) -> Option<D> {
-    store::declaration(store, &of.channel, of.name.as_deref()).or_else(|| {
-        let mut of_topic: D = inherited(store, of)?;
-        *of_topic.revision() = Some(0);
-        Some(of_topic)
+fn stored<D: Declaration>(store: &Store, of: &FormatQuery, empty: &D) -> D {
+    store::declaration(store, &of.channel, of.name.as_deref()).unwrap_or_else(|| {
+        let mut declaration = inherited(store, of).unwrap_or_else(|| empty.clone());
+        *declaration.revision() = Some(0);
+        format::added_to(&store.definitions, declaration)
     })
 }
 
@@ -69,13 +84,19 @@ async fn delete_if_empty<D: Declaration>(
     }
     let key = after.key();
     store.check_version(D::KIND, &key)?;
-    let is_unchanged = |it: &serde_json::Value| it["revision"].as_i64() == revision;
-    let Some(record) = store.record(D::KIND, &key).filter(|it| is_unchanged(&it.value)) else {
+    let record = store.record(D::KIND, &key);
+    if record.as_ref().map_or(Some(0), |it| it.value["revision"].as_i64()) != revision {
         return Ok(false);
-    };
-    let is_deleted = Box::pin(store.replace(D::KIND, &key, None, Some(record.revision))).await?;
-    registration::update(store).await;
-    Ok(is_deleted)
+    }
+
+    let scope = format::scope(&of.channel, of.name.as_deref());
+    let scopes = format::inherited_scope(&store.definitions, &scope).into_iter().chain([scope]);
+    let removals = Vec::from_iter(scopes.filter_map(|scope| migration::removal(store, scope)));
+    if !Box::pin(store.replace(D::KIND, &key, None, record.map(|it| it.revision))).await? {
+        return Ok(false);
+    }
+    format::apply(&store.subjects, removals).await?;
+    Ok(true)
 }
 
 /// Changes only the format of a declaration, which is created if necessary and deleted if it becomes empty. Returns the previous format.
@@ -90,20 +111,15 @@ async fn replace(
     let is_deletion = format.is_none();
     let swap = |place: &mut Option<Format>| match std::mem::replace(place, format) {
         None if is_deletion => {
-            Err(Error::no_such("format", &record_of(&of.channel, of.name.as_deref()).1))
+            let kind = of.name.as_ref().map(|name| format!("/{name}")).unwrap_or_default();
+            Err(Error::no_such("format", &format!("{}{kind}", of.channel)))
         }
         before => Ok(before),
     };
     let Some(name) = of.name.clone() else {
-        let new = ChannelDeclaration {
-            channel: channel.clone(),
-            owner: None,
-            description: String::new(),
-            labels: Default::default(),
-            format: None,
-            revision: Some(0),
-        };
-        let mut body = stored(store, &of).unwrap_or_else(|| new.clone());
+        let new =
+            ChannelDeclaration { revision: Some(0), ..ChannelDeclaration::new(channel.clone()) };
+        let mut body = stored(store, &of, &new);
         let before = swap(&mut body.format)?;
         body.channel = channel;
         if !dry_run && delete_if_empty(store, &of, body.clone(), &new).await? {
@@ -113,7 +129,7 @@ async fn replace(
         return Box::pin(save::put_channel(catalogs, call)).await.map(|_| before);
     };
     let new = TypeDeclaration { revision: Some(0), ..TypeDeclaration::new(channel.clone(), name) };
-    let mut body = TypeDeclaration { channel, ..stored(store, &of).unwrap_or_else(|| new.clone()) };
+    let mut body = TypeDeclaration { channel, ..stored(store, &of, &new) };
     let before = swap(&mut body.format)?;
     // A JSON Schema is exported with its declaration.
     let has_schema = store::schema(store, &body).is_some();

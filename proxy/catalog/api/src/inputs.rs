@@ -15,6 +15,7 @@ use protocol::body::catalog::{ObservationsReply, ObservationsRequest, Observed};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
+use crate::format;
 use crate::store::{self, Store};
 
 /// A page has about 2 MiB, and a broker keeps less than 40 MiB.
@@ -72,6 +73,7 @@ async fn of_master(
 /// The declarations and buses.
 pub(crate) fn declared(store: &Store) -> Inputs {
     let mut declarations = store::declarations(store);
+    format::add_undeclared(&store.definitions, &mut declarations);
     let sources = store.bridge.event_sources().into_iter().map(|(name, description)| Service {
         sources: vec![name.clone()],
         name,

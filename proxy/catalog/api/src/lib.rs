@@ -5,14 +5,15 @@ mod binary;
 mod collections;
 mod decoding;
 mod export;
+mod format;
 mod hooks;
 mod impact;
 mod import;
 mod inputs;
 mod lineage;
 mod lists;
+mod migration;
 mod reader;
-mod registration;
 mod samples;
 mod save;
 mod schemas;
@@ -27,9 +28,8 @@ use api::Permission::{AnyUser, SuperUser};
 use api::{Routes, Table};
 use catalog::declaration::{Service, Team};
 
-pub use crate::decoding::DeclaredFormats;
 pub use crate::hooks::{CatalogExtension, resource};
-pub use crate::registration::register_formats;
+pub use crate::migration::migrate_formats;
 pub use crate::shapes::sample_periodically;
 pub use crate::state::Catalogs;
 

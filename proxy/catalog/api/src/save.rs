@@ -12,7 +12,7 @@ use catalog::viewer::Viewer as _;
 use definitions::{ATTEMPTS_MAX, dependents};
 use events::schema::{Saving, Schema};
 use json::Exact;
-use registry::{Deletion, Operation, Update};
+use registry::{Deletion, FormatChange, Operation, Update};
 use registry_api::SubjectError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ use crate::access::Access;
 use crate::state::Catalogs;
 use crate::store::{self, SCHEMA, Store};
 use crate::types::TypeQuery;
-use crate::{registration, schemas};
+use crate::{format, migration, schemas};
 
 /// Limit (Catalogue): Declarations of each kind.
 const DECLARATIONS_MAX: usize = 20_000;
@@ -96,7 +96,7 @@ fn check_channels<D: Declaration>(
     }
 }
 
-/// Stores a checked declaration, unless it equals the stored one.
+/// Stores a checked declaration and its format, unless they equal the stored ones.
 async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Result<Change<D>> {
     let kind = D::KIND;
     let key = after.key();
@@ -106,6 +106,7 @@ async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Res
         let record = store.record(kind, &key);
         let before = record.as_ref().map(|it| store::decode::<D>(&it.value));
         let before = before.transpose().map_err(|error| kept(kind, &key, &error))?;
+        let before = before.map(|it| format::added_to(&store.definitions, it));
         let revision = record.as_ref().and_then(|it| it.value["revision"].as_i64()).unwrap_or(0);
         if expected == Some(0) && revision != 0 {
             let error = Error::conflict(format!("the {kind} `{key}` already exists"));
@@ -119,18 +120,47 @@ async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Res
             let conflict = Error::conflict(message).code(outdated.code);
             return Err(Error { values: outdated.values, ..conflict });
         }
+
         let mut saved = after.clone();
+        let planned = Box::pin(plan_format(store, &mut saved)).await;
+        let changes = planned.map_err(|error| error.of(kind, &key))?;
         *saved.revision() = Some(revision);
         if before.as_ref() == Some(&saved) {
             return Ok((before, saved));
         }
+        let mut stored = migration::stored_form(store, saved.clone(), &changes);
+        *stored.revision() = None;
         *saved.revision() = Some(revision + 1);
-        let value = Some(store::encode(&after, revision + 1).into());
-        if dry_run || store.replace(kind, &key, value, record.map(|it| it.revision)).await? {
+        if dry_run {
+            return Ok((before, saved));
+        }
+
+        // The record comes first, so that a request with an outdated revision changes no format.
+        let value = Some(store::encode(&stored, revision + 1).into());
+        if store.replace(kind, &key, value, record.map(|it| it.revision)).await? {
+            format::apply(&store.subjects, changes).await?;
             return Ok((before, saved));
         }
     }
     Err(contended())
+}
+
+/// The changes of subjects that the format of a declaration needs. It gets the format as it will be stored.
+async fn plan_format<D: Declaration>(store: &Store, given: &mut D) -> Result<Vec<FormatChange>> {
+    let Some((channel, name, wanted)) = given.format() else { return Ok(Vec::new()) };
+    let scope = format::scope(channel, name);
+    let inherited = format::inherited_scope(&store.definitions, &scope);
+    if wanted.is_none() {
+        let scopes = [scope].into_iter().chain(inherited);
+        return Ok(scopes.filter_map(|scope| migration::removal(store, scope)).collect());
+    }
+    if *wanted == store.definitions.format(&scope) {
+        return Ok(Vec::new());
+    }
+
+    let change = migration::change(store, scope, wanted.clone()).await?;
+    *wanted = store.subjects.change_format(change.clone(), &|| true, true).await?;
+    Ok(vec![change])
 }
 
 /// Makes the schema of a declaration the newest version. With `dry_run`, a bus need not exist.
@@ -192,14 +222,6 @@ fn schema_error(store: &Store, key: &str) -> Option<serde_json::Error> {
     store.record(SCHEMA, key)?.value.read::<Schema>().err()
 }
 
-/// Ends a request that may have changed formats.
-async fn registering<T>(store: &Store, dry_run: bool, answer: T) -> Result<T> {
-    if !dry_run {
-        Box::pin(registration::update(store)).await;
-    }
-    Ok(answer)
-}
-
 /// Saves a type and its schema. The result includes the schema only if `given` does.
 async fn save_type(
     store: &Store,
@@ -252,7 +274,7 @@ pub(crate) async fn put_channel(
     Access(&call.caller).require(&call.body.channel, UPDATE)?;
     let store = catalogs.current_store().await?;
     check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
-    registering(store, call.dry_run, put(catalogs.clone(), call).await?).await
+    put(catalogs.clone(), call).await
 }
 
 pub(crate) async fn put_type(
@@ -264,14 +286,13 @@ pub(crate) async fn put_type(
     check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
     check(store, std::slice::from_ref(&call.body))?;
     check_bus(store, &call.body, &[])?;
-    let saved = Box::pin(save_type(store, &call.body, call.dry_run)).await?.1;
-    registering(store, call.dry_run, Json(saved)).await
+    Ok(Json(Box::pin(save_type(store, &call.body, call.dry_run)).await?.1))
 }
 
 /// `named` has only the fields that identify the declaration. A dry run returns it in place of an unreadable record.
 pub(crate) async fn delete<D: Declaration>(
     catalogs: &Catalogs,
-    named: D,
+    mut named: D,
     has_schema: bool,
     dry_run: bool,
 ) -> Result<Deleted<D>> {
@@ -284,10 +305,13 @@ pub(crate) async fn delete<D: Declaration>(
     }
     if dry_run {
         let stored = record.and_then(|it| store::decode(&it.value).ok());
-        return Ok(Deleted::DryRun(stored.unwrap_or(named)));
+        return Ok(Deleted::DryRun(format::added_to(&store.definitions, stored.unwrap_or(named))));
     }
+
+    let removal = format::scope_of(&mut named).and_then(|scope| migration::removal(store, scope));
     Box::pin(store.delete(D::KIND, &key)).await?;
-    registering(store, false, Deleted::Done).await
+    format::apply(&store.subjects, Vec::from_iter(removal)).await?;
+    Ok(Deleted::Done)
 }
 
 /// A declaration that has only one field.
@@ -480,5 +504,5 @@ pub(crate) async fn apply(store: &Store, manifest: &[u8], dry_run: bool) -> Resu
         let change = Box::pin(save_type(store, it, dry_run)).await?;
         saved.push(described(or_inherited(store, &buses, (&it.channel, Some(&it.name)), change)));
     }
-    registering(store, dry_run, saved).await
+    Ok(saved)
 }

@@ -16,9 +16,8 @@ use registry_api::Subjects;
 use rules::Bridge;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
 
-use crate::schemas;
+use crate::{format, schemas};
 
 /// The kind of the records in which the registry keeps the subjects of tags.
 pub(crate) const SCHEMA: &str = "schema";
@@ -30,8 +29,6 @@ pub(crate) struct Store {
     pub(crate) definitions: Arc<Definitions>,
     pub(crate) subjects: Arc<Subjects>,
     pub(crate) bridge: Arc<Bridge>,
-    /// One task at a time registers formats.
-    pub(crate) registering: Mutex<()>,
 }
 
 impl Store {
@@ -41,7 +38,6 @@ impl Store {
             definitions: subjects.definitions.clone(),
             subjects: subjects.clone(),
             bridge: bridge.clone(),
-            registering: Mutex::default(),
         }
     }
 
@@ -144,14 +140,16 @@ pub(crate) fn declaration<D: Declaration>(
         Some(name) => TypeDeclaration::new(channel.clone(), name.to_owned()).key(),
         None => channel.to_string(),
     };
-    decode(&store.record(D::KIND, &key)?.value).ok()
+    let stored = decode(&store.record(D::KIND, &key)?.value).ok()?;
+    Some(format::added_to(&store.definitions, stored))
 }
 
 fn all<D: Declaration>(store: &Store) -> Vec<D> {
-    store.named(D::KIND).filter_map(|it| decode(&it.1).ok()).collect()
+    let stored = store.named(D::KIND).filter_map(|it| decode(&it.1).ok());
+    stored.map(|declaration| format::added_to(&store.definitions, declaration)).collect()
 }
 
-/// The readable declarations.
+/// The readable declarations, with their formats.
 pub(crate) fn declarations(store: &Store) -> Declarations {
     Declarations {
         teams: all(store),

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 
 use crate::error::unknown_id;
 use crate::key::{Key, KeyFormat};
-use crate::name::{self, Owner, Place};
+use crate::name::{self, Owner, Place, Scope};
 use crate::reading::Reading;
 use crate::registry::Registry;
 use crate::subject::Subject;
@@ -30,13 +30,13 @@ pub struct Decoded {
     pub json: Result<String, String>,
 }
 
-/// The registry, and the formats that the catalogue declares. Those of a bus are listed under its topic.
+/// The registry with its compiled formats. Those of a bus are listed under its topic.
 #[derive(Debug, Default)]
 pub struct Formats {
     registry: Arc<Registry>,
     /// The bus of each topic that has one.
     buses: HashMap<String, String>,
-    declared: Arc<HashMap<String, Types>>,
+    declared: HashMap<String, Types>,
     /// The topics that have an Avro or Protobuf subject.
     binary_topics: OnceLock<HashSet<String>>,
 }
@@ -89,16 +89,6 @@ impl Formats {
         Self { registry, buses, ..Self::default() }
     }
 
-    /// The same declared formats with a newer registry. Returns `None` if the buses have changed.
-    pub fn renewed(
-        &self,
-        registry: Arc<Registry>,
-        buses: &HashMap<String, String>,
-    ) -> Option<Self> {
-        (self.buses == *buses)
-            .then(|| Self { declared: self.declared.clone(), ..Self::new(registry, buses.clone()) })
-    }
-
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }
@@ -107,7 +97,7 @@ impl Formats {
     pub fn insert(&mut self, topic: &str, name: Option<&str>, format: Format, earlier: &Self) {
         let entry = earlier.declared(topic, name).filter(|it| it.format == format).cloned();
         let entry = entry.unwrap_or_else(|| Arc::new(Entry { format, decoder: OnceLock::new() }));
-        let types = Arc::make_mut(&mut self.declared).entry(topic.to_owned()).or_default();
+        let types = self.declared.entry(topic.to_owned()).or_default();
         match name {
             Some(name) => drop(types.named.insert(name.to_owned(), entry)),
             None => types.others = Some(entry),
@@ -132,8 +122,13 @@ impl Formats {
         let typed = kind
             .filter(|kind| self.declared.get(topic).is_some_and(|it| it.named.contains_key(*kind)));
         let names = match declared {
-            Some(_) => [bus.map(|it| format!("bus:{it}")), Some(format!("topic:{topic}"))]
-                .map(|it| Some(name::of_format(&it?, typed))),
+            Some(_) => {
+                [bus.map(|it| format!("bus:{it}")), Some(format!("topic:{topic}"))].map(|channel| {
+                    let scope = Scope::new(channel?, typed);
+                    let decoder = self.registry.decoder(&scope);
+                    Some(decoder.map_or_else(|| scope.format_subject(), |it| it.name.clone()))
+                })
+            }
             None => [
                 bus.zip(kind).map(|(bus, kind)| name::of_type(bus, kind)),
                 kind.map(|it| name::of_tag(topic, it)),
@@ -143,7 +138,7 @@ impl Formats {
             .iter()
             .flatten()
             .filter_map(|it| self.registry.subject(it))
-            .filter(|it| !it.of_topic);
+            .filter(|it| !it.of_topic || it.decoding.is_some() && declared.is_some());
         let whole = self.registry.values_of(topic).filter(|it| it.of_topic && typed.is_none());
         let found = own.chain(whole).filter_map(|it| Some((it, self.registry.format_of(it)?)));
         let fitting = found.filter(|it| declared.is_none_or(|format| format == it.1));

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::registry::Registry;
 use crate::schema::{Definition, Reference, Schema};
-use crate::subject::{Mode, Subject, Version};
+use crate::subject::{Decoding, Mode, Subject, Version};
 
 /// A subject, or a change to one. Omitted fields keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -28,6 +28,9 @@ pub struct Document {
     pub enforce: Option<Enforce>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
+    /// The settings for Avro or Protobuf bodies that have no schema id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoding: Option<Decoding>,
     /// False for a subject that has a name such as `orders-value`, but is an event type of the default bus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of_topic: Option<bool>,
@@ -77,6 +80,7 @@ impl Document {
             compatibility: subject.compatibility,
             enforce: Some(subject.enforce),
             mode: subject.mode,
+            decoding: subject.decoding.clone(),
             of_topic: crate::name::topic_in(&subject.name).map(|_| subject.of_topic),
             versions: subject.versions.iter().map(version).collect::<Result<_, Error>>()?,
             ..Self::named(&subject.name)
@@ -91,7 +95,14 @@ impl Document {
             self.versions.clone()
         {
             registry.set_schema(id, Some(Schema::new(String::new(), definition).with_id(id)));
-            subject.versions.push(Version { version, id, deleted, created_ms, inline: None });
+            subject.versions.push(Version {
+                version,
+                id,
+                deleted,
+                created_ms,
+                of_format: false,
+                inline: None,
+            });
         }
         registry.set_subject(&self.name, Some(subject));
     }

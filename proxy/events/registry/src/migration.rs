@@ -31,7 +31,14 @@ pub(crate) fn from_record(name: String, record: &Exact) -> serde_json::Result<Su
         let schema = Schema::new(hash, Definition::new(FormatKind::Json, schema.to_string()));
         let id = schema.id;
         let inline = Some(Arc::new(schema));
-        rest.versions.push(Version { version, id, deleted: false, created_ms, inline });
+        rest.versions.push(Version {
+            version,
+            id,
+            deleted: false,
+            created_ms,
+            of_format: false,
+            inline,
+        });
     }
 
     rest.versions.sort_by_key(|it| it.version);

@@ -19,6 +19,10 @@ const TAG_KEY: &str = "catalog/schema/";
 const OTHER_KEY: &str = "subject/";
 pub(crate) const ID_KEY: &str = "schema-id/";
 
+/// Separates the subject of a format from the type, and from the path of an import.
+const TYPE: &str = ":type:";
+pub(crate) const IMPORT: &str = ":import:";
+
 /// What the name of a subject stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place<'a> {
@@ -32,7 +36,7 @@ pub enum Place<'a> {
         topic: &'a str,
         tag: &'a str,
     },
-    /// `format:topic:TOPIC…` or `format:bus:BUS…`: a format that the catalogue declares, or one of its imports.
+    /// `format:topic:TOPIC…` or `format:bus:BUS…`: the schemas of a format, or one of its imports.
     Format(Owner<'a>),
     Global,
 }
@@ -43,6 +47,68 @@ pub enum Owner<'a> {
     Bus(&'a str),
     Topic(&'a str),
     Cluster,
+}
+
+/// The messages to which a format applies.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Scope {
+    /// `topic:NAME` or `bus:NAME`.
+    pub channel: String,
+    /// The event type or the tag. `None` stands for all types that have no format of their own.
+    pub kind: Option<String>,
+}
+
+impl Scope {
+    pub fn new(channel: String, kind: Option<&str>) -> Self {
+        Self { channel, kind: kind.map(str::to_owned) }
+    }
+
+    pub fn topic(&self) -> Option<&str> {
+        self.channel.strip_prefix("topic:")
+    }
+
+    pub fn bus(&self) -> Option<&str> {
+        self.channel.strip_prefix("bus:")
+    }
+
+    /// The messages whose bodies a subject describes.
+    pub fn of(name: &str, is_of_topic: bool) -> Option<Self> {
+        match Place::of(name) {
+            Place::Type { .. } if is_of_topic => {
+                let topic = topic_in(name).filter(|_| name.ends_with("-value"))?;
+                Some(Self::new(format!("topic:{topic}"), None))
+            }
+            Place::Type { bus, kind } => Some(Self::new(format!("bus:{bus}"), Some(kind))),
+            Place::Tag { topic, tag } => Some(Self::new(format!("topic:{topic}"), Some(tag))),
+            Place::Format(owner) => {
+                let channel = match owner {
+                    Owner::Bus(bus) => format!("bus:{bus}"),
+                    Owner::Topic(topic) => format!("topic:{topic}"),
+                    Owner::Cluster => return None,
+                };
+                match name.strip_prefix(&of_format(&channel, None))? {
+                    "" => Some(Self::new(channel, None)),
+                    rest => Some(Self::new(channel, Some(rest.strip_prefix(TYPE)?))),
+                }
+            }
+            Place::Global => None,
+        }
+    }
+
+    pub(crate) fn format_subject(&self) -> String {
+        of_format(&self.channel, self.kind.as_deref())
+    }
+
+    pub(crate) fn import_subject(&self, path: &str) -> String {
+        format!("{}{IMPORT}{path}", self.format_subject())
+    }
+
+    /// `TOPIC-value`, if the scope is a whole topic that can have this subject.
+    pub(crate) fn value_subject(&self) -> Option<String> {
+        let topic = self.topic().filter(|_| self.kind.is_none())?;
+        Some(of_topic(topic))
+            .filter(|name| topic_in(name).as_deref() == Some(topic) && check(name).is_ok())
+    }
 }
 
 impl<'a> Place<'a> {
@@ -88,9 +154,9 @@ pub fn of_topic(topic: &str) -> String {
     format!("{topic}-value")
 }
 
-/// The subject of the format that the catalogue declares for `topic:NAME` or `bus:NAME`, or for one of its types.
+/// The subject that only the format of `topic:NAME` or `bus:NAME`, or of one of its types, uses.
 pub fn of_format(channel: &str, kind: Option<&str>) -> String {
-    kind.map_or_else(|| format!("format:{channel}"), |kind| format!("format:{channel}:type:{kind}"))
+    kind.map_or_else(|| format!("format:{channel}"), |kind| format!("format:{channel}{TYPE}{kind}"))
 }
 
 /// The stored name of the topic in `TOPIC-value` or `TOPIC-key`. Kafka's serializers write `shop.orders` for `shop%orders`.

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::name::{self, Owner, Place};
 use crate::registry::Registry;
 use crate::schema::{Definition, Schema};
-use crate::subject::{Subject, Version};
+use crate::subject::{Decoding, Subject, Version};
 use draft::Draft;
 
 /// A change to one subject. Its parts are applied in the order of the fields.
@@ -28,6 +28,7 @@ pub struct Operation {
     /// The operation fails if the newest version has another number.
     pub based_on: Option<u32>,
     pub registration: Option<Registration>,
+    pub format: Option<FormatVersions>,
     pub deletion: Option<Deletion>,
     pub resets_compatibility: bool,
     pub resets_mode: bool,
@@ -51,6 +52,18 @@ pub struct Registration {
     pub id: Option<u32>,
     pub version: Option<u32>,
     pub is_checked: bool,
+}
+
+/// The part of a [`crate::FormatChange`] for one subject. It replaces the setting `decoding`.
+#[derive(Debug, Clone)]
+pub struct FormatVersions {
+    /// The schemas, with the current one last. Without any, the format leaves the subject.
+    pub(crate) definitions: Vec<Definition>,
+    /// The new setting, which gets the ids of these schemas.
+    pub(crate) decoding: Option<Decoding>,
+    /// The numbers and ids of the versions that get the mark `of_format`.
+    pub(crate) added: Vec<(u32, u32)>,
+    pub(crate) keeps_versions: bool,
 }
 
 /// The deletion of one version or, with `None`, of all.
@@ -184,8 +197,12 @@ impl Operation {
         if let Some(definition) = self.document.definition(registry)? {
             draft.save(definition)?;
         }
+        draft.set_decoding(self)?;
         if let Some(registration) = &self.registration {
             draft.register(registration)?;
+        }
+        if let Some(versions) = &self.format {
+            draft.set_format(versions)?;
         }
         if let Some(deletion) = self.deletion {
             draft.delete(deletion)?;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use events::rule::Invalid;
 use events::schema::{Compatibility, Enforce};
-use formats::{Codec, FormatKind};
+use formats::{Codec, Format, FormatKind};
 use json::Exact;
 
 use crate::error::Error;
-use crate::migration;
-use crate::name::{self, GLOBAL, ID_KEY, KEY_PREFIXES, Owner};
+use crate::name::{self, GLOBAL, ID_KEY, KEY_PREFIXES, Owner, Scope};
 use crate::schema::{Definition, ID_MAX, Schema};
 use crate::subject::{Mode, Subject, Version};
+use crate::{format, migration};
 
 /// A copy of the registry. It is updated one record at a time.
 #[derive(Debug, Clone, Default)]
@@ -32,6 +32,8 @@ pub struct Registry {
     values: Relation<String, String>,
     /// The subjects `TOPIC-key` of each topic.
     keys: Relation<String, String>,
+    /// The subjects that have the setting `decoding`.
+    decoders: Relation<Scope, String>,
     enforced_on_buses: Relation<String, String>,
     enforced_on_topics: Relation<String, String>,
     /// The errors of the records that cannot be read, by key. A newer release may have written them.
@@ -112,6 +114,9 @@ impl Registry {
                 (true, Owner::Topic(topic)) => list(&mut self.enforced_on_topics, topic),
                 _ => {}
             }
+            if let Some(scope) = subject.decoding.as_ref().and_then(|_| subject.scope()) {
+                relate(&mut self.decoders, scope, name.to_owned(), is_added);
+            }
             if is_added {
                 self.subjects.insert(name.to_owned(), subject);
             }
@@ -145,6 +150,27 @@ impl Registry {
     /// The subjects of the event types of a bus.
     pub fn types_of(&self, bus: &str) -> impl Iterator<Item = &Subject> {
         self.types.get(bus).into_iter().flatten().filter_map(|it| self.subject(it))
+    }
+
+    /// The subjects of a scope that have the setting `decoding`.
+    pub(crate) fn decoders(&self, scope: &Scope) -> impl Iterator<Item = &Subject> + use<'_> {
+        self.decoders.get(scope).into_iter().flatten().filter_map(|name| self.subject(name))
+    }
+
+    /// The subject whose setting `decoding` applies to a scope. Among several, `format:…` comes first.
+    pub(crate) fn decoder(&self, scope: &Scope) -> Option<&Subject> {
+        self.decoders(scope).min_by_key(|subject| subject.name != scope.format_subject())
+    }
+
+    /// The format of exactly this scope.
+    pub fn format(&self, scope: &Scope) -> Option<Format> {
+        let decoding = self.decoder(scope)?.decoding.as_ref()?;
+        format::view(self, scope, decoding, &|id| self.schema(id).cloned()).ok()
+    }
+
+    /// All formats, in the order of their scopes.
+    pub fn formats(&self) -> impl Iterator<Item = (Scope, Format)> {
+        self.decoders.keys().filter_map(|scope| Some((scope.clone(), self.format(scope)?)))
     }
 
     pub fn type_count(&self, bus: &str) -> usize {

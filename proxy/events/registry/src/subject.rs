@@ -1,12 +1,14 @@
 //! A subject with its versions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use events::schema::{Compatibility, Enforce};
+use formats::Framing;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::name::{self, Owner, Place};
+use crate::name::{self, Owner, Place, Scope};
 use crate::schema::Schema;
 
 /// The changes that a subject accepts.
@@ -19,6 +21,26 @@ pub enum Mode {
     ReadOnly,
     /// New versions name their ids, and their compatibility is not checked.
     Import,
+}
+
+/// How the bodies without a known id are decoded. In a request, omitted fields keep their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(rename = "SubjectDecoding", deny_unknown_fields)]
+pub struct Decoding {
+    /// The Protobuf message of the bodies. It is needed if the file has several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The default is `auto`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub framing: Option<Framing>,
+    /// The id of the current schema and, for Avro, those of the earlier ones, newest first. The default is the newest
+    /// version, with all earlier Avro versions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub schema_ids: Vec<u32>,
+    /// The ids of the format's imports that no schema refers to, by path. A Protobuf `Any` can hold their messages.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub import_ids: BTreeMap<String, u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -37,6 +59,8 @@ pub struct Subject {
     pub compatibility: Option<Compatibility>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoding: Option<Decoding>,
     /// A subject such as `orders-value` has the permissions of its topic, and is no event type of the default bus.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub of_topic: bool,
@@ -59,6 +83,9 @@ pub struct Version {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     pub created_ms: i64,
+    /// Whether a format has added it, so that it is deleted with that format.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) of_format: bool,
     /// The schema, while it has no record of its own.
     #[serde(skip)]
     pub(crate) inline: Option<Arc<Schema>>,
@@ -92,6 +119,15 @@ impl Subject {
     pub fn owner(&self) -> Owner<'_> {
         let topic = self.named_topic.as_deref().filter(|_| self.of_topic);
         topic.map_or_else(|| Place::of(&self.name).owner(), Owner::Topic)
+    }
+
+    pub fn is_enforced(&self) -> bool {
+        self.enforce != Enforce::Off
+    }
+
+    /// The messages whose bodies the subject describes.
+    pub(crate) fn scope(&self) -> Option<Scope> {
+        Scope::of(&self.name, self.of_topic)
     }
 
     /// The bus and the event type, if the subject is the schema of one.

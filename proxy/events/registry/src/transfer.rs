@@ -206,6 +206,8 @@ impl Transfer {
         } else {
             Enforce::Off
         });
+        // The source must not change how the other topics and buses of the target are decoded.
+        document.decoding = document.decoding.filter(|_| is_selected);
         (document.name, document.mode) = (name.to_owned(), theirs.and_then(|it| it.mode));
         if !is_replaced {
             let retired = theirs.iter().flat_map(|it| &it.versions).filter(|it| it.version == 0);

@@ -11,10 +11,10 @@ use formats::FormatKind::{self, Avro, Json};
 use json::Exact;
 use protocol::properties;
 use rand::prelude::*;
-use registry::name::{self, Owner};
+use registry::name::{self, Owner, Scope};
 use registry::{
-    Definition, Deletion, Document, Error, Formats, Key, KeyFormat, Merge, Operation, Registration,
-    Registry, Update, check_message, export,
+    Definition, Deletion, Document, Error, FormatChange, Formats, Key, KeyFormat, Merge, Operation,
+    Registration, Registry, Transfer, Update, check_message, export,
 };
 use serde_json::{Value, json};
 
@@ -24,12 +24,16 @@ struct Site(Registry);
 impl Site {
     fn run(&mut self, operation: &Operation) -> Result<Update, Error> {
         let update = operation.plan(&self.0, 1)?;
+        self.store(&update);
+        Ok(update)
+    }
+
+    fn store(&mut self, update: &Update) {
         for (id, schema) in &update.schemas {
             self.0.change(&name::id_key(*id), Some(&Exact::of(&**schema).unwrap())).unwrap();
         }
         let record = update.after.record().map(|it| Exact::of(&it).unwrap());
         self.0.change(&name::key(&update.after.name), record.as_ref()).unwrap();
-        Ok(update)
     }
 
     fn save(&mut self, document: Value) -> Result<Update, Error> {
@@ -579,5 +583,127 @@ fn a_key_is_text_or_has_a_schema_and_is_a_number_only_on_request() {
     ] {
         let error = text("shop%orders", &key, format).unwrap_err();
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+impl Site {
+    /// Sets the format of the topic `T`, or removes it for null. Returns the number of changed subjects.
+    fn set_format(&mut self, fields: &Value) -> Result<usize, Error> {
+        let change =
+            FormatChange::new(whole_topic(), serde_json::from_value(fields.clone()).unwrap());
+        let plan = change.plan(self.0.clone(), 1)?;
+        plan.updates.iter().for_each(|update| self.store(update));
+        assert_eq!(plan.format, self.0.format(&whole_topic()));
+        Ok(plan.updates.len())
+    }
+
+    fn shown_format(&self) -> Value {
+        json!(self.0.format(&whole_topic()))
+    }
+}
+
+fn whole_topic() -> Scope {
+    Scope::new("topic:T".to_owned(), None)
+}
+
+#[test]
+fn a_format_is_read_back_from_its_subject_and_leaves_no_live_version() {
+    let proto = |text: &str| format!("syntax = 'proto3'; {text}");
+    let list = json!({"type": "record", "name": "L", "fields": [{"name": "s", "type": "State"}]});
+    for fields in [
+        json!({"avro": "\"long\"", "earlier": ["\"int\"", "\"boolean\""], "framing": "none"}),
+        // The first import uses the second.
+        json!({"avro": r#"["null","L"]"#, "imports": {"a.avsc": list.to_string(), "b.avsc": state(&["A"]).to_string()}}),
+        // Only an `Any` can hold the message `C`.
+        json!({
+            "protobuf": proto("import 'b.proto'; message X {} message A { B b = 1; }"),
+            "message": "A",
+            "imports": {"b.proto": proto("message B {}"), "c.proto": proto("message C {}")},
+        }),
+    ] {
+        let mut site = Site::default();
+        site.set_format(&fields).unwrap();
+        assert_eq!(site.shown_format(), fields);
+        assert_eq!(site.set_format(&fields), Ok(0));
+
+        let mut copy = Site::default();
+        copy.import(&site, Merge::Add).unwrap();
+        assert_eq!(copy.shown_format(), fields);
+
+        site.set_format(&Value::Null).unwrap();
+        assert_eq!(site.shown_format(), Value::Null);
+        assert!(site.0.subjects().all(|subject| subject.newest().is_none()), "{fields}");
+    }
+}
+
+#[test]
+fn decoding_follows_saved_and_deleted_versions_but_not_those_of_producers() {
+    let mut site = Site::default();
+    let [a, b, c] = [&["A"][..], &["A", "B"], &["A", "B", "C"]].map(state);
+    let shown = |current: &Value, earlier: &Value| json!({"avro": current.to_string(), "earlier": [earlier.to_string()], "framing": "none"});
+    site.save(json!({"name": "T-value", "format": "avro", "schema": a})).unwrap();
+    assert_eq!(site.shown_format(), Value::Null);
+
+    site.save(json!({"name": "T-value", "decoding": {"framing": "none"}})).unwrap();
+    site.save(json!({"name": "T-value", "schema": b})).unwrap();
+    site.register("T-value", Avro, &c, None).unwrap();
+    assert_eq!(site.shown_format(), shown(&b, &a));
+
+    site.delete("T-value", Deletion::Soft(Some(2))).unwrap();
+    assert_eq!(site.shown_format(), shown(&a, &b));
+    site.delete("T-value", Deletion::Soft(None)).unwrap();
+    assert_eq!(site.0.subject("T-value").unwrap().decoding, None);
+}
+
+#[test]
+fn decoding_is_refused_if_it_cannot_read_a_body() {
+    let two = "syntax = 'proto3'; message A {} message B {}";
+    for (name, format, schema, decoding, words) in [
+        ("T-value", "protobuf", two, json!({}), "decoding.message"),
+        ("T-value", "protobuf", two, json!({"message": "C"}), "decoding.message"),
+        ("T-value", "avro", "\"int\"", json!({"message": "A"}), "only for Protobuf"),
+        ("T-value", "avro", "\"int\"", json!({"schemaIds": [7]}), "decoding.schemaIds"),
+        ("T-value", "json", "{}", json!({}), "one Protobuf schema"),
+        ("T-key", "avro", "\"int\"", json!({}), "describe the bodies"),
+    ] {
+        let document =
+            json!({"name": name, "format": format, "schema": schema, "decoding": decoding});
+        let refusal = Site::default().save(document).unwrap_err().to_string();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+}
+
+#[test]
+fn a_copy_gets_the_decoding_of_its_original_and_otherwise_keeps_its_own() {
+    let mut original = Site::default();
+    let mut copy = Site::default();
+    let framing = |value| json!({"name": "T-value", "decoding": {"framing": value}});
+    original.register("T-value", Avro, &state(&["A"]), None).unwrap();
+    copy.import(&original, Merge::Replace).unwrap();
+
+    copy.save(framing("none")).unwrap();
+    copy.import(&original, Merge::Replace).unwrap();
+    assert_eq!(copy.shown_format()["framing"], "none");
+
+    original.save(framing("confluent")).unwrap();
+    copy.import(&original, Merge::Replace).unwrap();
+    assert_eq!(copy.shown_format()["framing"], "confluent");
+}
+
+#[test]
+fn a_transfer_carries_only_the_formats_of_its_topics() {
+    let mut source = Site::default();
+    let fields = json!({"avro": "\"int\"", "framing": "none"});
+    source.set_format(&fields).unwrap();
+    let id = source.0.subject("T-value").unwrap().newest().unwrap().id;
+
+    let of_topic = BTreeMap::from([("T-value".to_owned(), "T-value".to_owned())]);
+    for (selected, expected) in [(of_topic, fields), (BTreeMap::new(), Value::Null)] {
+        let source = Arc::new(source.0.clone());
+        let transfer = Transfer { source, selected, ids: [id].into(), sites: None };
+        let mut target = Site::default();
+        transfer.plan(Registry::default(), 1).0.iter().for_each(|update| target.store(update));
+        assert!(target.0.schema(id).is_some());
+        assert_eq!(target.shown_format(), expected);
     }
 }

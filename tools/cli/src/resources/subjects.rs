@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use api_types::apply::{Action, Response};
 use events::schema::exact_id;
 use json::Exact;
+use registry::name::Scope;
 use serde_json::{Value, json};
 
 use super::entry::{Entry, Lists, elements};
@@ -41,6 +42,15 @@ fn key_of(subject: &str) -> (&str, String) {
     }
 }
 
+/// Whether an entry of `channels` or `types` shows the setting `decoding` of a subject as its `format`.
+fn has_format(lists: &Lists, subject: &str, fields: &Value) -> bool {
+    let entry = Scope::of(subject, fields["ofTopic"] == true).and_then(|scope| match scope.kind {
+        Some(kind) => lists.get("types", &format!("{}/{kind}", scope.channel)),
+        None => lists.get("channels", &scope.channel),
+    });
+    entry.is_some_and(|entry| !entry.fields["format"].is_null())
+}
+
 fn referenced(entry: &Entry) -> impl Iterator<Item = &str> {
     let schemas = list(&entry.fields["versions"]).chain([&entry.fields]);
     schemas.flat_map(|it| list(&it["references"])).filter_map(|it| it["subject"].as_str())
@@ -73,8 +83,10 @@ pub(super) fn remove_repetitions(lists: &mut Lists) -> Result<()> {
             schemas.remove(&key);
         }
         let repeated = counterparts(lists, name).next().map(|it| it.1).unwrap_or_default();
+        let has_format = has_format(lists, name, fields);
         let mut fields = fields.as_object().cloned().unwrap_or_default();
         fields.retain(|key, _| !repeated.contains(&key.as_str()));
+        fields.retain(|key, _| key != "decoding" || !has_format);
         let versions =
             fields.get_mut("versions").and_then(Value::as_array_mut).into_iter().flatten();
         versions.filter_map(Value::as_object_mut).for_each(|it| drop(it.remove("createdMs")));

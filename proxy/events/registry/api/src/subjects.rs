@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use admin::cluster::Cluster;
 use api::{Caller, Error};
@@ -9,8 +10,9 @@ use definitions::{Definitions, WRITE_ATTEMPTS_MAX, contended, dependents};
 use events::schema::Enforce;
 use futures_util::future::BoxFuture;
 use protocol::enforcement::TOPICS_MAX;
+use protocol::level::RAISE_COMMAND;
 use registry::name::{self, Owner};
-use registry::{Operation, Schema, Subject, Update};
+use registry::{Format, FormatChange, Operation, Schema, Subject, Update};
 use remoting::clock;
 use remoting::process::Shutdown;
 
@@ -63,12 +65,18 @@ fn enforced_topic(subject: &Subject) -> Option<&str> {
     }
 }
 
+fn deletes_subject(update: &Update) -> bool {
+    update.before.as_ref().and_then(Subject::newest).is_some() && update.after.newest().is_none()
+}
+
 /// The schema registry of one proxy.
 #[derive(Debug)]
 pub struct Subjects {
     pub definitions: Arc<Definitions>,
     marker: Marker,
     rejections: Rejections,
+    /// The last result of [`Self::allows_decoding`]. A level is never lowered.
+    allows_decoding: AtomicBool,
 }
 
 impl Subjects {
@@ -76,7 +84,12 @@ impl Subjects {
     pub fn new(definitions: Arc<Definitions>, cluster: Option<Cluster>) -> Self {
         definitions.backend.declare_schema_checks();
         let marker = Marker { definitions: definitions.clone(), cluster };
-        Self { definitions, marker, rejections: Rejections::default() }
+        Self {
+            definitions,
+            marker,
+            rejections: Rejections::default(),
+            allows_decoding: AtomicBool::new(false),
+        }
     }
 
     /// Keeps the brokers' list of topics with an enforced subject current, until shutdown.
@@ -124,8 +137,13 @@ impl Subjects {
             let planned = operation.clone();
             let update = compiling(move || planned.plan(&registry, clock::now_ms())).await?;
             self.check_enforced_topics(&update.after)?;
-            let was_live = update.before.as_ref().and_then(Subject::newest).is_some();
-            if was_live && update.after.newest().is_none() {
+            if operation.document.decoding.is_some() && !self.allows_decoding().await? {
+                return Err(Error::conflict(format!(
+                    "`decoding` needs cluster level 2; upgrade all servers, and then run `{RAISE_COMMAND}`"
+                ))
+                .into());
+            }
+            if deletes_subject(&update) {
                 dependents::require_none(&self.definitions, "subject", &update.after.name, caller)?;
             }
             if dry_run {
@@ -140,6 +158,63 @@ impl Subjects {
             }
         }
         Err(contended().into())
+    }
+
+    /// Whether subjects may get the setting `decoding`. Release 0.5.0 ignores it, and drops it when it changes a subject.
+    pub async fn allows_decoding(&self) -> api::Result<bool> {
+        if !self.allows_decoding.load(Ordering::Relaxed) {
+            let level = Box::pin(self.definitions.backend.level()).await?;
+            self.allows_decoding.store(!level.is_first(), Ordering::Relaxed);
+        }
+        Ok(self.allows_decoding.load(Ordering::Relaxed))
+    }
+
+    /// Sets or removes a format, and returns it as it is stored. The caller checks the permission on its scope.
+    ///
+    /// `is_due` is asked before each attempt. If it returns false, the change ends with a conflict.
+    pub fn change_format<'a>(
+        &'a self,
+        mut change: FormatChange,
+        is_due: &'a (dyn Fn() -> bool + Sync),
+        dry_run: bool,
+    ) -> BoxFuture<'a, api::Result<Option<Format>>> {
+        Box::pin(async move {
+            for _ in 0..WRITE_ATTEMPTS_MAX {
+                let registry = self.definitions.registry();
+                if !is_due() {
+                    break;
+                }
+                let planned = change.clone();
+                let plan = move || planned.plan(Arc::unwrap_or_clone(registry), clock::now_ms());
+                let plan = compiling(plan).await?;
+
+                let deleted = plan.updates.iter().filter(|update| deletes_subject(update));
+                let used = deleted.map(|update| &update.after.name).find(|name| {
+                    dependents::find(&self.definitions, "subject", name, None).is_some()
+                });
+                if let Some(name) = used {
+                    change.used_subjects.push(name.clone());
+                } else if dry_run || self.store_all(&plan.updates).await? {
+                    return Ok(plan.format);
+                }
+            }
+            Err(contended())
+        })
+    }
+
+    /// Returns false if another request has changed one of the subjects since the updates were planned.
+    async fn store_all(&self, updates: &[Update]) -> api::Result<bool> {
+        for update in updates {
+            let key = name::key(&update.after.name);
+            let (registry, revision) = self.definitions.registry_at(&key);
+            let is_current = registry.subject(&update.after.name) == update.before.as_ref();
+            drop(registry);
+
+            if !is_current || !Box::pin(self.store_subject(&key, revision, update)).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Refuses a subject that would make the brokers' list of enforced topics too long.

@@ -1,21 +1,21 @@
-//! The rules by which versions are added, imported and deleted.
+//! The rules by which versions are added, imported and deleted, and by which the setting `decoding` follows them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use events::rule::Invalid;
 use events::schema::{Enforce, NotSaved, SCHEMAS_MAX};
-use formats::FILES_MAX;
+use formats::{FILES_MAX, FormatKind};
 
-use super::{Deletion, Merge, Operation, Registration, Update};
+use super::{Deletion, FormatVersions, Merge, Operation, Registration, Update};
 use crate::compatibility::{Incompatibility, check_next};
-use crate::document::VersionDocument;
+use crate::document::{Document, VersionDocument};
 use crate::error::Error;
-use crate::migration;
-use crate::name::GLOBAL;
+use crate::name::{GLOBAL, Place};
 use crate::registry::Registry;
 use crate::schema::{Definition, ID_MAX, Reference, Schema};
-use crate::subject::{Mode, Subject, Version};
+use crate::subject::{Decoding, Mode, Subject, Version};
+use crate::{format, migration};
 
 /// Limit (Registry): Subjects. Those of one bus also count towards its limit of schemas.
 const SUBJECTS_MAX: usize = 100_000;
@@ -132,6 +132,7 @@ impl Draft<'_> {
             id: schema.id,
             deleted: false,
             created_ms: self.now_ms,
+            of_format: false,
             inline: Some(schema),
         };
         self.update.after.versions.push(new.clone());
@@ -160,6 +161,7 @@ impl Draft<'_> {
                 id,
                 deleted: deleted || version == 0,
                 created_ms,
+                of_format: false,
                 inline,
             });
         }
@@ -280,9 +282,200 @@ impl Draft<'_> {
         Ok(())
     }
 
+    fn kind_of(&self, version: &Version) -> Option<FormatKind> {
+        let schema = version.inline.clone().or_else(|| self.find(version.id))?;
+        Some(schema.definition.format)
+    }
+
+    /// The id of the newest version and, for Avro, those of all other versions, newest first.
+    fn newest_ids(&self) -> Vec<u32> {
+        let subject = &self.update.after;
+        let is_avro = |version: &&Version| self.kind_of(version) == Some(FormatKind::Avro);
+        let newest = subject.newest();
+        let has_earlier = newest.as_ref().is_some_and(is_avro);
+
+        let earlier = subject.versions.iter().rev().filter(|it| has_earlier && is_avro(it));
+        distinct(newest.into_iter().chain(earlier).map(|version| version.id))
+    }
+
+    /// Applies the setting `decoding` of a document. A saved schema becomes the current one, but a producer's does not.
+    pub(super) fn set_decoding(&mut self, operation: &Operation) -> Result<(), Error> {
+        let Document { decoding: given, versions, .. } = &operation.document;
+        let subject = &mut self.update.after;
+
+        // A copy may have a setting that its original lacks. It keeps it as long as its current schema.
+        let current = subject.decoding.as_ref().and_then(|it| it.schema_ids.first());
+        let is_live = subject.live().any(|version| Some(&version.id) == current);
+        if operation.merge == Merge::Replace && (given.is_some() || !is_live) {
+            subject.decoding = None;
+        }
+
+        let ids = given.as_ref().map_or(&[][..], |given| &given.schema_ids[..]);
+        if ids.first().is_some_and(|id| subject.live().all(|it| it.id != *id))
+            || ids.iter().any(|id| subject.versions.iter().all(|it| it.id != *id))
+        {
+            if versions.is_empty() {
+                let reason = "must be ids of the subject's versions, and begin with a live one";
+                return Err(Invalid::new("decoding.schemaIds", reason).into());
+            }
+            self.update.warnings.push(format!(
+                "the subject `{}` does not get the imported `decoding`, because it lacks a version for it",
+                subject.name
+            ));
+            return Ok(());
+        }
+
+        let stored = subject.decoding.clone();
+        let Some(mut decoding) = stored.or_else(|| given.clone()) else { return Ok(()) };
+        if !ids.is_empty() {
+            decoding.schema_ids = distinct(ids.iter().copied());
+        } else if decoding.schema_ids.is_empty() {
+            decoding.schema_ids = self.newest_ids();
+        }
+        self.follow_saved(&mut decoding, given.is_some());
+        if let Some(given) = given {
+            decoding.message = given.message.clone().or(decoding.message);
+            decoding.framing = given.framing.or(decoding.framing);
+            decoding.import_ids.extend(given.import_ids.clone());
+        }
+
+        if decoding.schema_ids.is_empty() {
+            let reason = "required, because this subject has no version yet";
+            return Err(Invalid::new("schema", reason).into());
+        }
+        self.update.after.decoding = Some(decoding);
+        Ok(())
+    }
+
+    /// Makes a saved Avro or Protobuf schema the current one, if it is new or the request names the setting.
+    fn follow_saved(&self, decoding: &mut Decoding, is_named: bool) {
+        let Update { before, registered: Some(saved), .. } = &self.update else { return };
+        let is_new = before.as_ref().is_none_or(|it| it.version(saved.version).is_none());
+        if !is_new && !is_named {
+            return;
+        }
+
+        let is_avro = |id: &u32| {
+            let version = self.update.after.versions.iter().find(|it| it.id == *id);
+            version.and_then(|it| self.kind_of(it)) == Some(FormatKind::Avro)
+        };
+        match self.kind_of(saved) {
+            Some(FormatKind::Protobuf) => decoding.schema_ids = vec![saved.id],
+            Some(FormatKind::Avro) => {
+                let earlier = decoding.schema_ids.iter().copied().filter(is_avro);
+                decoding.schema_ids = distinct([saved.id].into_iter().chain(earlier));
+                decoding.message = None;
+                decoding.import_ids.clear();
+            }
+            // A JSON Schema can describe the decoded bodies.
+            Some(FormatKind::Json) | None => {}
+        }
+    }
+
+    /// Adds the schemas of a format without a check, and deletes the versions that it no longer needs.
+    pub(super) fn set_format(&mut self, given: &FormatVersions) -> Result<(), Error> {
+        // Exports and mirrors carry no marks, but no producer relies on a subject `format:…`.
+        let subject = &mut self.update.after;
+        let is_own = matches!(Place::of(&subject.name), Place::Format(_));
+        let stored = subject.decoding.as_ref().filter(|_| is_own);
+        for version in &mut subject.versions {
+            version.of_format |= given.added.contains(&(version.version, version.id))
+                || stored.is_some_and(|it| it.schema_ids.contains(&version.id));
+        }
+
+        let mut used = Vec::new();
+        for (index, definition) in given.definitions.iter().enumerate() {
+            used.push(self.add_to_format(definition, index + 1 == given.definitions.len())?);
+        }
+
+        let subject = &self.update.after;
+        if !subject.is_enforced() && !given.keeps_versions {
+            // A removed Avro schema would still take part in the decoding of bodies without an id.
+            let is_protobuf = |kind| kind == Some(FormatKind::Protobuf);
+            let keeps_protobuf = is_protobuf(given.definitions.last().map(|it| it.format));
+            let is_needed =
+                |it: &Version| used.contains(it) || keeps_protobuf && is_protobuf(self.kind_of(it));
+            let unused = subject.live().rev().filter(|it| it.of_format && !is_needed(it));
+
+            for number in Vec::from_iter(unused.map(|it| it.version)) {
+                // A version stays if the subject is read-only, or if another schema refers to it.
+                let _ = self.delete(Deletion::Soft(Some(number)));
+            }
+        }
+
+        let schema_ids = distinct(used.iter().rev().map(|version| version.id));
+        self.update.after.decoding = given.decoding.clone().map(|it| Decoding { schema_ids, ..it });
+        Ok(())
+    }
+
+    /// The live version that has a schema of a format. The current schema must follow the format's other versions.
+    fn add_to_format(
+        &mut self,
+        definition: &Definition,
+        is_current: bool,
+    ) -> Result<Version, Error> {
+        let schema = self.registry.compile(definition.clone())?;
+        let subject = &self.update.after;
+        let has_schema = |version: &&Version| {
+            self.registry.schema_of(version).is_ok_and(|it| self.registry.is_same(it, &schema))
+        };
+        let is_behind = |found: &Version| {
+            is_current && subject.newest().is_some_and(|it| it.of_format && it.id != found.id)
+        };
+        if let Some(found) = subject.live().rfind(has_schema).filter(|it| !is_behind(it)) {
+            return Ok(found.clone());
+        }
+
+        self.append(schema, None, false)?;
+        let added = self.update.after.versions.last_mut().expect("a version was appended");
+        added.of_format = true;
+        Ok(added.clone())
+    }
+
+    /// Lets the setting `decoding` follow deletions, and validates it. A deleted Avro schema stays among the earlier
+    /// ones, because another schema could misread its messages.
+    fn finish_decoding(&mut self) -> Result<(), Error> {
+        let Some(mut decoding) = self.update.after.decoding.take() else { return Ok(()) };
+        let subject = &self.update.after;
+        let ids = &mut decoding.schema_ids;
+        ids.retain(|id| subject.versions.iter().any(|it| it.id == *id));
+
+        let current = ids.iter().position(|id| subject.live().any(|it| it.id == *id));
+        match current {
+            Some(index) => ids[..=index].rotate_right(1),
+            None => *ids = self.newest_ids(),
+        }
+
+        let stored = self.update.before.as_ref().and_then(|it| it.decoding.as_ref());
+        if stored != Some(&decoding) {
+            match self.check_decoding(&decoding) {
+                // The setting ends with its last schema, unless the remaining versions can take over.
+                Err(_) if current.is_none() => return Ok(()),
+                outcome => outcome?,
+            }
+        }
+        self.update.after.decoding = Some(decoding);
+        Ok(())
+    }
+
+    fn check_decoding(&self, decoding: &Decoding) -> Result<(), Error> {
+        let Some(scope) = self.update.after.scope() else {
+            let reason = "is only for the subjects that describe the bodies of a topic or a bus";
+            return Err(Invalid::new("decoding", reason).into());
+        };
+
+        let format = format::view(self.registry, &scope, decoding, &|id| self.find(id))?;
+        format.compile().map(drop).map_err(|invalid| match invalid.field.as_str() {
+            "format.message" => Invalid::new("decoding.message", invalid.reason).into(),
+            "format.earlier" => Invalid::new("decoding.schemaIds", invalid.reason).into(),
+            _ => invalid.into(),
+        })
+    }
+
     /// Gives each new schema a record, and checks the limits.
-    pub(super) fn finish(self) -> Result<Update, Error> {
-        let Self { registry, now_ms, mut update } = self;
+    pub(super) fn finish(mut self) -> Result<Update, Error> {
+        let registry = self.registry;
+        let update = &mut self.update;
         let subject = &mut update.after;
         subject.versions.sort_by_key(|it| (it.version, it.id));
         subject.versions.dedup();
@@ -299,6 +492,9 @@ impl Draft<'_> {
             }
             update.schemas.insert(version.id, schema.with_id(version.id));
         }
+        self.finish_decoding()?;
+
+        let Self { now_ms, mut update, .. } = self;
         if update.is_change() {
             // Mirrors order the states of a subject by this time, also if the clocks of their sites differ.
             update.after.modified_ms = now_ms.max(update.after.modified_ms.saturating_add(1));
@@ -307,6 +503,11 @@ impl Draft<'_> {
         }
         Ok(update)
     }
+}
+
+fn distinct(ids: impl Iterator<Item = u32>) -> Vec<u32> {
+    let mut seen = BTreeSet::new();
+    ids.filter(|id| seen.insert(*id)).collect()
 }
 
 fn check_limits(

@@ -36,6 +36,8 @@ pub(super) struct Settings {
     /// `readonly` refuses new versions and deletions. `import` accepts versions with given ids through Confluent's API.
     #[arg(long, value_parser = ["readwrite", "readonly", "import"])]
     pub(super) mode: Option<String>,
+    #[arg(skip)]
+    pub(super) decoding: Option<Value>,
 }
 
 /// The schema to check.
@@ -76,6 +78,9 @@ impl Settings {
             if let Some(value) = value {
                 saving[name] = value.as_str().into();
             }
+        }
+        if let Some(decoding) = &self.decoding {
+            saving["decoding"] = decoding.clone();
         }
         saving
     }

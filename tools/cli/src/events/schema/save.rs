@@ -1,7 +1,7 @@
 //! `ferromq schema create` and `update`, with their dry run.
 //!
-//! A file becomes a version of a subject. Avro and Protobuf are instead declared as a format of the catalogue if a flag
-//! asks for that, or if a declared format would hide the subject.
+//! A file becomes a version of a subject. If a flag asks for a format, or the name or its channel has one, Avro and
+//! Protobuf go to the route of formats, which chooses the subject and saves the imports with the channel's permission.
 
 use std::path::{Path, PathBuf};
 
@@ -42,7 +42,7 @@ pub(super) struct SaveArgs {
     decoding: Decoding,
 }
 
-/// The settings that only a declared format has. An omitted flag keeps its stored value.
+/// The settings of a format. An omitted flag keeps its stored value.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 struct Decoding {
     /// The Protobuf message of the bodies, if the file has several.
@@ -80,9 +80,13 @@ pub(super) fn run(server: &Server, name: &Name, args: &SaveArgs, is_update: bool
 
     let has_decoding = args.decoding != Decoding::default();
     let Some(place) = name.place() else {
-        let reason = "--message, --framing, --import and --earlier need TYPE, --bus or --topic instead of --subject";
-        ensure!(!has_decoding, wrong(reason));
-        return register(server, name, file, &args.settings, is_update);
+        let Decoding { message, framing, import, earlier } = &args.decoding;
+        let reason = "--import and --earlier need TYPE, --bus or --topic instead of --subject";
+        ensure!(import.is_empty() && earlier.is_empty(), wrong(reason));
+
+        let mut settings = args.settings.clone();
+        settings.decoding = has_decoding.then(|| json!({"message": message, "framing": framing}));
+        return register(server, name, file, &settings, is_update);
     };
 
     let is_whole_bus = matches!(name, Name::Bus { kind: None, .. });
@@ -170,7 +174,7 @@ pub(super) fn register(
     with_impact(server, saved, file, &|request| impact_on(server, &subject, request, settings))
 }
 
-/// Saves Avro or Protobuf as a format of the catalogue, which registers it as a subject.
+/// Saves Avro or Protobuf as a format.
 fn declare(
     server: &Server,
     name: &Name,
