@@ -1,11 +1,13 @@
 //! Supports groups in which some members pull and others pop, as during every client upgrade. They
 //! share one ledger of deliveries, so that each message goes to one of them.
 
-use smallvec::SmallVec;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use tracing::warn;
 
 use super::event::{Event, Popped};
-use super::ledger::{IN_FLIGHT_MAX, Ledger, Run, Runs, runs};
+use super::ledger::{IN_FLIGHT_MAX, Ledger, Runs, runs};
 use super::{Kind, PopQueue, Pops};
 
 /// How long pulled messages that are not committed stay invisible to members that pop.
@@ -24,10 +26,6 @@ pub enum PullFrom {
     /// The consumer must go back to this offset.
     Back(i64),
 }
-
-/// Messages that a member pulled and has not committed, with the time that tells this delivery from
-/// others.
-pub type Pulled = SmallVec<(Run, i64), 2>;
 
 impl Pops {
     /// Decides where a pull reads that asks for `offset`.
@@ -103,13 +101,39 @@ impl Pops {
         }
     }
 
+    /// Applies a commit of members that pull.
+    pub fn pulled(&self, group: &str, topic: &str, queue_id: i32, to: i64, now_ms: i64) {
+        if self.ledgers.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let Some(subscription) = self.find(group, topic) else { return };
+        let Some(pop_queue) = subscription.pop_queue((Kind::Topic, queue_id)) else { return };
+        let idle = subscription.wait_queues.waiting() == 0;
+
+        let event = |ledger: &Ledger| match to.cmp(&ledger.committed()) {
+            std::cmp::Ordering::Greater => {
+                let of_pulls = Self::committed_by_pull(&pop_queue, ledger, to);
+                Some(of_pulls.unwrap_or(Event::Advanced { to }))
+            }
+            // While other members pop, the commit of one that is behind does not rewind the group.
+            std::cmp::Ordering::Less if idle && ledger.in_flight() == 0 => {
+                Some(Event::Moved { to, at_ms: now_ms })
+            }
+            _ => None,
+        };
+
+        if let Err(error) = self.moved(group, topic, queue_id, event, now_ms) {
+            warn!(
+                group, topic, queue_id, to, %error,
+                "cannot record a pull in the pop state; the pulled messages may also be delivered \
+                 to pop consumers"
+            );
+        }
+    }
+
     /// Acknowledges the pulled messages before `to`, but not those that other members have popped.
     /// Returns `None` if no other message is in flight, so that all messages before `to` are done.
-    pub(super) fn committed_by_pull(
-        pop_queue: &PopQueue,
-        ledger: &Ledger,
-        to: i64,
-    ) -> Option<Event> {
+    fn committed_by_pull(pop_queue: &PopQueue, ledger: &Ledger, to: i64) -> Option<Event> {
         let mut pulled = pop_queue.pulled.lock();
         let mut done = Runs::new();
         let mut count = 0;
@@ -126,8 +150,8 @@ impl Pops {
     }
 
     #[inline]
-    fn popped(&self, group: &str, topic: &str, queue_id: i32) -> Option<std::sync::Arc<PopQueue>> {
-        if self.ledgers.load(std::sync::atomic::Ordering::Relaxed) == 0 {
+    fn popped(&self, group: &str, topic: &str, queue_id: i32) -> Option<Arc<PopQueue>> {
+        if self.ledgers.load(Ordering::Relaxed) == 0 {
             return None;
         }
         self.find(group, topic)?.pop_queue((Kind::Topic, queue_id))

@@ -8,11 +8,12 @@ use protocol::{light, name};
 use store::{QueueRef, Store};
 use tracing::{error, info, warn};
 
+use super::entry::{CONTROL, DECLARED_FOR_INSTANCE, FORGOTTEN};
 use super::event::{Event, get, get_signed};
 use super::instances::Instance;
 use super::journal::Part;
 use super::ledger::Ledger;
-use super::{CONTROL, DECLARED_FOR_INSTANCE, FORGOTTEN, Kind, PopQueue};
+use super::queue::{Kind, PopQueue};
 use crate::State;
 use crate::journal::JournalError;
 use crate::topics::Topic;
@@ -177,7 +178,7 @@ pub fn load(
 
         ledger.not_after(now_ms);
         let subscription = match instance {
-            None => pops.insert(&group, &topic, nonce),
+            None => pops.index.insert(&group, &topic, nonce),
             Some(instance) => {
                 let added = pops.subscription(&group, &topic).add_instance(instance, Some(nonce));
                 added.map_err(|refusal| std::io::Error::other(refusal.to_string()))?

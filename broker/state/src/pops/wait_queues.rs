@@ -9,7 +9,13 @@ use parking_lot::RwLock;
 use protocol::lanes::{Index, MAIN};
 use tokio::sync::Notify;
 
-use super::{Kind, PopSubscription, WAITING_MAX};
+use super::queue::Kind;
+use super::subscription::PopSubscription;
+
+/// Limit (Consuming): Waiting pop requests on one broker. Further pops get code 209.
+///
+/// `popPollingSize` limits the requests in one wait queue.
+pub const WAITING_MAX: usize = 100_000;
 
 /// The wait queues of a subscription, by queue id, by whether the pops are ordered, and by lane.
 #[derive(Debug, Default)]
