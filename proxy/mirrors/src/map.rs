@@ -4,7 +4,7 @@
 //! producer hashes therefore stays in its queue after a switch. Clusters store the JSON and the key of a map, so these
 //! must not change.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use protocol::flows;
 use protocol::internal::EVENT_RETRY_TOPIC;
@@ -74,6 +74,34 @@ impl QueueMap {
     pub fn unused(&self, target: &[Place]) -> Vec<Place> {
         let used: HashSet<_> = self.pairs.iter().map(|pair| &pair.1).collect();
         target.iter().filter(|place| !used.contains(place)).cloned().collect()
+    }
+
+    /// The target queues that have no source, or only a retired one.
+    pub fn free(&self, target: &[Place]) -> Vec<Place> {
+        let used: HashSet<_> = self.current_pairs().map(|(_, to)| to).collect();
+        target.iter().filter(|place| !used.contains(place)).cloned().collect()
+    }
+
+    /// Gives each of the `source` queues the free `target` queue from which the `opposite` mirror copies into it.
+    ///
+    /// The target of a retired queue gets messages of its own after a switch. The way back creates a queue for them, which
+    /// then takes the place of the retired one.
+    pub fn invert(&mut self, opposite: &Self, source: &[Place], target: &[Place]) {
+        if opposite.source != self.target || opposite.target != self.source {
+            return;
+        }
+
+        let origins: HashMap<_, _> =
+            opposite.current_pairs().map(|(from, to)| (to, from)).collect();
+        let mut free: HashSet<_> = self.free(target).into_iter().collect();
+        for place in self.unmapped(source, false) {
+            let origin = origins.get(&place).and_then(|origin| free.take(*origin));
+            self.pairs.extend(origin.map(|origin| (place, origin)));
+        }
+    }
+
+    fn current_pairs(&self) -> impl Iterator<Item = &(Place, Place)> {
+        self.pairs.iter().filter(|(from, _)| !self.is_retired(from))
     }
 
     /// The smallest layout that has every target queue of the map.
@@ -205,6 +233,30 @@ mod tests {
             (map.unmapped(&moved, true), map.unmapped(&moved, false)),
             (vec![], moved.into())
         );
+    }
+
+    #[test]
+    fn the_maps_of_both_directions_pair_the_same_queues_after_a_retirement() {
+        let place = |broker: &str, id| (broker.to_owned(), id);
+        let east = places(&layout(&[("a", 3)]));
+        let west = places(&layout(&[("x", 3)]));
+        let retired = Retired { queues: vec![0], ..Retired::default() };
+        let mut forth = QueueMap {
+            pairs: [place("a", 0), place("b", 0), place("a", 1)]
+                .into_iter()
+                .zip(west.clone())
+                .collect(),
+            retired: [("b".to_owned(), retired)].into(),
+            ..QueueMap::default()
+        };
+
+        let mut back = QueueMap::default();
+        back.invert(&forth, &west, &east[..2]);
+        assert_eq!(back.pairs, [(place("x", 0), place("a", 0)), (place("x", 2), place("a", 1))]);
+
+        back.pairs.push((place("x", 1), place("a", 2)));
+        forth.invert(&back, &east, &west);
+        assert_eq!(forth.pairs[3..], [(place("a", 2), place("x", 1))]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use protocol::record::Record;
 use serde_json::json;
 
 use crate::mirrors::harness::Site;
+use crate::mirrors::retirements::{retire, switch_off};
 
 const TOPIC: &str = "orders";
 const HOUR_MS: i64 = 3_600_000;
@@ -163,6 +164,49 @@ fn a_switch_and_the_way_back_repeat_no_acknowledged_message() {
     assert_eq!(consumers[0].ledger(false), Some((104, vec![(0, 2), (50, 1), (70, 2), (102, 1)])));
     assert_eq!(consumers[1].ledger(false), Some((101, vec![(0, 2), (50, 1), (70, 2)])));
     assert!(consumers.iter().all(|it| it.pop(32).is_empty()));
+}
+
+#[test]
+fn a_retry_in_the_copy_of_a_retired_queue_stays_acknowledged_through_three_switches() {
+    let mut a = Site::separate("a", 2, 1, &[]);
+    let b = Site::ours("b");
+    a.create_topic(TOPIC, 1);
+    a.create_group("billing");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": [TOPIC]}));
+    let consume_all = |site: &Site| {
+        let queues = 0..site.texts(TOPIC).len();
+        let consumers = queues.map(|queue| Consumer { queue, ..Consumer::new(site, "billing") });
+        let mut texts = Vec::new();
+        for consumer in consumers {
+            for delivery in consumer.pop(32) {
+                consumer.ack(&delivery);
+                texts.push(delivery.text);
+            }
+        }
+        texts
+    };
+
+    a.send(TOPIC, 0, "retired");
+    assert_eq!(consume_all(&a), ["retired"]);
+    b.wait_for(TOPIC, 1);
+    retire(&a);
+    switch_off(&mut a);
+    b.ok("mirror promote m --yes", "");
+
+    b.send(TOPIC, 0, "retry");
+    let consumer = Consumer::new(&b, "billing");
+    consumer.reject(&consumer.next(), 1);
+    let queues = b.texts(TOPIC).len();
+    // The old proxy would remember the stopped broker for a minute.
+    a.replace_proxy(0);
+    a.mirror("back", b.remote(), a.local(), json!({"topics": [TOPIC]}));
+    a.ok("mirror promote back --yes", "");
+    assert_eq!(consume_all(&a), ["retry"]);
+
+    b.ok("mirror restart m --yes", "");
+    b.ok("mirror promote m --yes", "");
+    assert_eq!(consume_all(&b), [""; 0]);
+    assert_eq!(b.texts(TOPIC).len(), queues, "the switches add no queues");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod catalog;
 mod counts;
 mod moves;
+mod opposite;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -26,6 +27,7 @@ use crate::context::{Context, Link, Topic, Topics};
 use crate::lost_copies;
 use crate::site::Site;
 use catalog::Catalog;
+use opposite::Opposite;
 
 const TASK: &str = "discovery";
 const PERIOD: Duration = Duration::from_secs(10);
@@ -59,6 +61,7 @@ struct Failure {
 struct Discovery {
     source: Catalog,
     target: Catalog,
+    opposite: Opposite,
     /// The topics whose last check has succeeded.
     checked: HashSet<String>,
     /// The last topic that was checked again.
@@ -345,6 +348,7 @@ impl Discovery {
         map.removed.retain(|place| !is_back(place));
         let closed = counts::closed(&found, &map);
         map.removed.extend(closed.into_iter().filter(|place| !removed.contains(place)));
+        Box::pin(self.pair_as_opposite(context, name, &mut map, &readable)).await?;
         let unmapped = map.unmapped(&readable, found.is_static());
         let unused = target::prepare(context, &self.target, &found, &mut map, unmapped.len()).await;
         let unused = unused.map_err(|message| failure(ProblemKind::Target, message))?;
@@ -364,6 +368,27 @@ impl Discovery {
         let warning = Box::pin(counts::warning(context, &found, &map)).await;
         let warning = warning.or_else(|| counts::partition_warning(&found, &map));
         warning.map_or(Ok(()), |message| Err(failure(ProblemKind::Warning, message)))
+    }
+
+    async fn pair_as_opposite(
+        &self,
+        context: &Context,
+        name: &str,
+        map: &mut QueueMap,
+        readable: &[Place],
+    ) -> Result<(), Failure> {
+        let unmapped = map.unmapped(readable, map.is_static);
+        if unmapped.is_empty() {
+            return Ok(());
+        }
+
+        let site = &context.target;
+        let found = self.target.find(site, &map.target).await;
+        let found = found.map_err(|failed| failure(ProblemKind::Target, site.describe(&failed)))?;
+        let Some(target) = found else { return Ok(()) };
+
+        let paired = self.opposite.pair(context, name, map, &unmapped, &target).await;
+        paired.map_err(|message| failure(ProblemKind::Source, message))
     }
 }
 
