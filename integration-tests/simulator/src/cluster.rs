@@ -1,9 +1,11 @@
 //! The sites of a run, and the state of their servers.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use backend::Backend;
@@ -20,6 +22,11 @@ pub(crate) const CLIENT_HOST: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 pub(crate) const FIRST_GROUP: &str = "broker-a";
 /// The broker group of the first site that a run can retire.
 pub(crate) const SECOND_GROUP: &str = "broker-b";
+
+/// A replica has the pop state this long after its change, if no fault intervenes.
+const REPLICATION_TIME: Duration = Duration::from_secs(3);
+/// A fault can cause an election this long after its end.
+const ELECTION_TIME: Duration = Duration::from_secs(20);
 
 /// The servers of each site, beginning with its nameserver.
 const SITES: [(&str, &[(&str, Role)]); 2] = [
@@ -70,6 +77,8 @@ pub(crate) struct Machine {
     /// A retired server stays off.
     pub(crate) is_retired: Cell<bool>,
     pub(crate) clock_ahead_ms: Cell<i64>,
+    /// The times of the faults that have hit it.
+    pub(crate) faults: RefCell<Vec<Range<Duration>>>,
 }
 
 impl Cluster {
@@ -95,6 +104,35 @@ impl Cluster {
             cluster.sites.push(site);
         }
         Ok(cluster)
+    }
+
+    /// Whether a fault may have replaced the master of a group before its replica had a change that was made at `time`.
+    pub(crate) fn may_have_failed_over(&self, site: &str, group: &str, time: Duration) -> bool {
+        let is_involved = |machine: &&Machine| {
+            use Role::{Broker, Nameserver};
+            matches!(
+                machine.server.role,
+                Nameserver { has_controller: true } | Broker { is_replica: true, .. }
+            )
+        };
+        let is_near = |fault: &Range<Duration>| {
+            fault.start < time + REPLICATION_TIME && time < fault.end + ELECTION_TIME
+        };
+
+        let has_replica = site == self.sites[0].name && group == FIRST_GROUP;
+        let mut involved = self.machines.iter().filter(is_involved);
+        has_replica && involved.any(|machine| machine.faults.borrow().iter().any(is_near))
+    }
+
+    /// Holds back all bytes between the servers of different sites. Clients still reach both.
+    pub(crate) fn separate_sites(&self, duration: Duration) {
+        for Machine { server: from, .. } in &self.machines {
+            for Machine { server: to, .. } in &self.machines {
+                if from.nameserver != to.nameserver {
+                    simulated_os::stall(from.host, to.host, duration);
+                }
+            }
+        }
     }
 
     /// Switches the brokers of a retired group off.
@@ -149,6 +187,7 @@ impl Machine {
             is_stopped: Cell::new(false),
             is_retired: Cell::new(false),
             clock_ahead_ms: Cell::new(0),
+            faults: RefCell::default(),
         })
     }
 

@@ -67,6 +67,8 @@ impl Fault {
         let hosts = cluster.machines.iter().map(|machine| machine.server.host).chain([CLIENT_HOST]);
         let others = Vec::from_iter(hosts.filter(|other| *other != host));
         info!("fault: {self:?} of {} for {length:.1?}", victim.server.name);
+        let now = simulated_os::now();
+        victim.faults.borrow_mut().push(now..now + length);
 
         match self {
             Self::Crash => {

@@ -79,14 +79,20 @@ impl Ledger {
     }
 
     pub(crate) fn begin_send(&self, queue: String) -> Order {
+        self.begin(queue, rand::random_range(0..KEYS))
+    }
+
+    /// Like [`Self::begin_send`], but the order follows only those with the same key.
+    pub(crate) fn begin_send_by_key(&self, queue: &str) -> Order {
+        let key = rand::random_range(0..KEYS);
+        self.begin(format!("{queue}, key {key}"), key)
+    }
+
+    fn begin(&self, queue: String, key: usize) -> Order {
         let mut state = self.0.borrow_mut();
         let after = state.last_acknowledged.get(&queue).copied();
         state.sends.push(Send { queue, after, is_acknowledged: false });
-        Order {
-            number: state.sends.len(),
-            key: rand::random_range(0..KEYS),
-            at: remoting::clock::now_ms(),
-        }
+        Order { number: state.sends.len(), key, at: remoting::clock::now_ms() }
     }
 
     pub(crate) fn acknowledge(&self, number: usize) {

@@ -7,6 +7,7 @@ mod http;
 mod kafka;
 mod ledger;
 mod operator;
+mod pops;
 mod run;
 mod scenarios;
 mod seeds;

@@ -1,7 +1,11 @@
 //! The features that a run uses.
 
+mod applications;
+mod failover;
 mod flows;
 mod kafka;
+mod mirrors;
+mod pops;
 mod rules;
 mod scaling;
 mod standby;
@@ -21,6 +25,8 @@ pub(crate) enum Scenario {
     Rules,
     Standby,
     Kafka,
+    Pops,
+    Failover,
 }
 
 impl Scenario {
@@ -30,7 +36,7 @@ impl Scenario {
     }
 
     pub(crate) fn sites(self) -> usize {
-        if matches!(self, Self::Standby) { 2 } else { 1 }
+        if matches!(self, Self::Standby | Self::Failover) { 2 } else { 1 }
     }
 
     /// Creates the topics and definitions, and starts the checks.
@@ -40,6 +46,8 @@ impl Scenario {
             Self::Rules => rules::start(world).boxed_local().await,
             Self::Standby => standby::start(world).boxed_local().await,
             Self::Kafka => kafka::start(world).boxed_local().await,
+            Self::Pops => pops::start(world).boxed_local().await,
+            Self::Failover => failover::start(world).boxed_local().await,
         }
     }
 }

@@ -11,6 +11,7 @@ use backend::{Entry, PullResult, SendRequest};
 use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
 use protocol::header::route::GetRouteInfo;
+use protocol::properties::{self, name};
 use protocol::request::RequestCode;
 use rand::seq::IndexedRandom as _;
 use serde::de::DeserializeOwned;
@@ -31,6 +32,14 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(4);
 const POLL: Duration = Duration::from_secs(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// The orders that an ordered consumer must get in the order of their sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sequence {
+    Queue,
+    /// Those of one queue that have the same key.
+    MessageGroup,
+}
+
 /// Waits for the next send. Most pauses are short, and some are long enough for queues to count as idle.
 pub(crate) async fn think() {
     let pause_max_ms = if rand::random_ratio(1, 100) { 30_000 } else { 2000 };
@@ -38,8 +47,8 @@ pub(crate) async fn think() {
 }
 
 /// Sends one order to a random queue. A failed send is not repeated.
-pub(crate) async fn send(site: &Site, ledger: &Ledger) {
-    if let Err(error) = tokio::time::timeout(SEND_TIMEOUT, try_send(site, ledger))
+pub(crate) async fn send(site: &Site, ledger: &Ledger, sequence: Sequence) {
+    if let Err(error) = tokio::time::timeout(SEND_TIMEOUT, try_send(site, ledger, sequence))
         .await
         .map_err(Into::into)
         .flatten()
@@ -48,7 +57,7 @@ pub(crate) async fn send(site: &Site, ledger: &Ledger) {
     }
 }
 
-async fn try_send(site: &Site, ledger: &Ledger) -> Result<()> {
+async fn try_send(site: &Site, ledger: &Ledger, sequence: Sequence) -> Result<()> {
     // A producer that has just started knows a new queue at once, and others keep their routes for a while.
     let route = if rand::random_ratio(1, 2) {
         let request = GetRouteInfo { topic: SOURCE.to_owned(), accept_standard_json_only: None };
@@ -62,9 +71,15 @@ async fn try_send(site: &Site, ledger: &Ledger) -> Result<()> {
         route.writable.choose(&mut rand::rng()).context("no queue is writable")?;
     let broker = &route.brokers[holder].broker;
 
-    let order = ledger.begin_send(format!("{}/{broker}/{queue_id}", site.name));
+    let queue = format!("{}/{broker}/{queue_id}", site.name);
+    let order = match sequence {
+        Sequence::Queue => ledger.begin_send(queue),
+        Sequence::MessageGroup => ledger.begin_send_by_key(&queue),
+    };
     let id = format!("{:032X}", order.number);
-    let properties = protocol::properties::encode([("UNIQ_KEY", id.as_str())]);
+    let key = order.key.to_string();
+    let group = (sequence == Sequence::MessageGroup).then_some((name::SHARDING_KEY, key.as_str()));
+    let properties = properties::encode([(name::UNIQ_KEY, id.as_str())].into_iter().chain(group));
     let messages =
         &[Entry { body: serde_json::to_vec(&order)?.into(), properties, reconsume_times: 0 }];
     let request = SendRequest { topic: SOURCE, queue_id, sys_flag: 0, born_ms: order.at, messages };
@@ -133,10 +148,11 @@ pub(crate) async fn pull<T: DeserializeOwned>(
         };
 
     *next = next_offset.max(*next);
-    let parse = |body: &[u8]| {
-        let unreadable =
-            |error| verdict::fail(format!("{error}: {}", String::from_utf8_lossy(body)));
-        serde_json::from_slice(body).unwrap_or_else(unreadable)
-    };
     Ok(Vec::from_iter(topics::decode(&records).map(|record| parse(record.body))))
+}
+
+/// Ends the run if the body is not what the producer has sent.
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> T {
+    let unreadable = |error| verdict::fail(format!("{error}: {}", String::from_utf8_lossy(body)));
+    serde_json::from_slice(body).unwrap_or_else(unreadable)
 }

@@ -11,7 +11,7 @@ use remoting::process::Shutdown;
 use crate::cluster::{Cluster, FIRST_GROUP, Site};
 use crate::ledger::{Guarantee, Ledger, Order};
 use crate::operator::until_ok;
-use crate::traffic;
+use crate::traffic::{self, Sequence};
 
 #[derive(Debug)]
 pub(crate) struct World {
@@ -39,7 +39,7 @@ impl World {
     pub(crate) async fn with_traffic(&self, operations: impl Future<Output = ()>) -> Result<()> {
         let producing = async {
             while self.ending.run_until_cancelled(traffic::think()).await.is_some() {
-                traffic::send(self.east(), &self.ledger).await;
+                traffic::send(self.east(), &self.ledger, Sequence::Queue).await;
             }
         };
         tokio::join!(producing, operations);

@@ -34,6 +34,16 @@ fn a_standby_continues_where_its_source_has_stopped() {
 }
 
 #[test]
+fn an_acknowledged_pop_never_returns() {
+    simulate(4, "pops", 2);
+}
+
+#[test]
+fn a_failover_and_the_way_back_lose_nothing() {
+    simulate(5, "failover", 2);
+}
+
+#[test]
 fn kafka_transactions_copy_each_record_once() {
     simulate(3, "kafka", 2);
 }

@@ -300,7 +300,8 @@ impl Network {
     }
 
     pub(crate) fn stall(&mut self, from: Ipv4Addr, to: Ipv4Addr, until: Duration) {
-        self.stalls.insert((from, to), until);
+        let end = self.stalls.entry((from, to)).or_default();
+        *end = until.max(*end);
     }
 
     pub(crate) fn disconnect(&mut self, one: Ipv4Addr, other: Ipv4Addr) {
