@@ -90,6 +90,7 @@ impl Checkpoint {
         let begin = parts().inspect_err(|_| self.fail(now_ms))?;
         // What comes before is let go of only when nothing can take this away.
         store.flush().map_err(std::io::Error::other)?;
+        assert!(begin.position < store.durable_position(), "only a durable snapshot frees the log");
         self.hold.move_to(begin.position);
         // Without it, a start reads everything that is left, and finds this as well.
         Ok(atomic_file::write_atomically(&self.pointer, begin.queue_offset.to_string().as_bytes())?)

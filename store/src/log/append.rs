@@ -159,6 +159,9 @@ impl Core {
         self.begin_new_queues(batch, now_ms);
 
         let start = log.position;
+        assert!(start == self.durable.appended(), "an append begins at the published end");
+        assert!(start >= self.durable.position(), "an append overwrites nothing that is durable");
+
         for index in 0..batch.items.len() {
             let item = &mut batch.items[index];
             let next = &self.queues.queue(item.queue).next;

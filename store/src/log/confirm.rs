@@ -1,5 +1,6 @@
 //! Makes messages visible to readers, either at once or after the replicas or the flush have confirmed them.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use crate::log::confirmed::{Confirmed, OnVisible, PendingOffset};
@@ -97,6 +98,7 @@ impl Core {
         {
             let mut pending = pending.lock();
             if waits.load(Ordering::SeqCst) && end > position.load(Ordering::SeqCst) {
+                assert_follows(&pending, end);
                 return pending.extend(offsets.drain(..).map(|it| PendingOffset { end, ..it }));
             }
         }
@@ -148,6 +150,12 @@ impl Core {
             queue.max.fetch_max(max, Ordering::AcqRel);
             return;
         }
+        assert_follows(&pending, end);
         pending.push_back(PendingOffset { end, queue: queue_ref, generation, max });
     }
+}
+
+/// A confirmation searches the pending offsets by their position. Out of order, they would become visible too early.
+fn assert_follows(pending: &VecDeque<PendingOffset>, end: u64) {
+    assert!(pending.back().is_none_or(|last| last.end <= end), "pending offsets are in log order");
 }

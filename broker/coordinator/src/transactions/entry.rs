@@ -38,6 +38,15 @@ pub(super) struct Entry {
 impl Entry {
     /// A request that fails changes nothing.
     pub(super) fn handle(&mut self, request: &Request, now: Now) -> Result<Reply, Error> {
+        let was_aborted = matches!(self.stored.state, State::PrepareAbort | State::CompleteAbort);
+        let reply = self.apply(request, now);
+
+        let commits = matches!(self.stored.state, State::PrepareCommit | State::CompleteCommit);
+        assert!(!(was_aborted && commits), "an aborted transaction never commits");
+        reply
+    }
+
+    fn apply(&mut self, request: &Request, now: Now) -> Result<Reply, Error> {
         match request {
             Request::Init { current, new_id, timeout_ms } => {
                 return self.init(*current, *new_id, *timeout_ms, now);

@@ -306,6 +306,7 @@ impl Ledger {
         self.due.insert((due_ms, half.first));
         self.due_of.insert(half.first, due_ms);
         self.waiting.insert(half.first, half);
+        self.assert_scheduled();
     }
 
     fn forget(&mut self, first: i64) -> Option<Half> {
@@ -315,7 +316,15 @@ impl Ledger {
         if let Some(due_ms) = self.due_of.remove(&first) {
             self.due.remove(&(due_ms, first));
         }
+        self.assert_scheduled();
         Some(half)
+    }
+
+    fn assert_scheduled(&self) {
+        let open = self.waiting.len();
+        let is_scheduled = self.due.len() == open && self.due_of.len() == open;
+        assert!(is_scheduled, "each open transaction has exactly one next check");
+        assert!(self.newest.len() <= open, "an ended transaction does not hold back its queue");
     }
 }
 

@@ -229,7 +229,8 @@ impl Popped {
 
         // If a new message was already delivered, the event belongs to another state of the ledger.
         let known = popped.fresh.first().is_some_and(|run| run.first < ledger.next());
-        (!known).then_some(popped)
+        let is_ascending = popped.fresh.is_sorted_by(|run, later| run.last() < later.first);
+        (!known && is_ascending).then_some(popped)
     }
 }
 

@@ -109,6 +109,8 @@ impl Writer {
             return;
         }
         let part = std::mem::take(&mut self.open);
+        let follows = self.closed.back().is_none_or(|last| last.end() == part.number);
+        assert!(follows, "the parts have no gap, at which a replay would stop");
         self.open.number = part.end();
         self.closed_bytes += part.events.len();
         self.closed.push_back(Arc::new(part));
@@ -205,6 +207,7 @@ impl Journal {
             return Ok(());
         }
 
+        assert!(*kept < end, "only events that exist are kept");
         frame.clear();
         // Closed parts are included, because their append may fail, and a replay stops at a gap.
         for part in closed.iter().map(Arc::as_ref).chain([&*open]) {

@@ -482,10 +482,9 @@ impl Ledger {
         while let Some((first, _)) = self.holds.first_key_value().filter(|(_, hold)| hold.early) {
             self.remove(*first);
         }
-        debug_assert!(
-            self.deadlines.len() <= self.holds.len(),
-            "at most one deadline for each hold"
-        );
+        let holds = self.holds.len();
+        assert!(self.deadlines.len() <= holds, "a hold has at most one deadline");
+        assert!(holds <= self.in_flight && self.in_flight <= holds * 64, "the holds are counted");
     }
 
     fn acked_in_order(&mut self, offset: i64) {
@@ -519,6 +518,9 @@ impl Ledger {
         }
 
         for run in fresh {
+            assert!(run.first >= self.next, "a message is new only once");
+            self.next = run.last() + 1;
+
             let popped_ms = *at_ms;
             self.insert(Hold {
                 run: *run,
@@ -604,7 +606,7 @@ impl Ledger {
             self.deadlines.insert((hold.invisible_until_ms, first));
         }
         let before = self.holds.insert(first, hold);
-        debug_assert!(before.is_none(), "a message is in one hold");
+        assert!(before.is_none(), "a message is in one hold");
     }
 
     #[inline]

@@ -105,3 +105,17 @@ fn a_ledger_that_is_forgotten_while_all_are_written_down_does_not_come_back() {
     }
     assert_eq!(known(&store, &pops), ["here"]);
 }
+
+#[test]
+fn a_stored_delivery_that_has_a_new_message_twice_is_invalid() {
+    let ledger = Ledger::default();
+    for (second, is_valid) in [(2, true), (1, false), (0, false)] {
+        let mut popped = event::Popped::retaken(&ledger, ledger::Runs::new(), 0, 1000);
+        popped.fresh.extend([0, second].map(|first| ledger::Run { first, bits: 0b11 }));
+        popped.next = 4;
+
+        let mut bytes = Vec::new();
+        Event::Popped(popped).write(&mut bytes, &ledger, 0);
+        assert_eq!(Event::read(&mut &bytes[..], &ledger, 0).is_some(), is_valid, "{second}");
+    }
+}

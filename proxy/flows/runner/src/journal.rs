@@ -404,6 +404,9 @@ impl<L: Log> Journal<L> {
         mut values: Vec<(String, Bytes)>,
         messages: &mut [Message],
     ) -> Result<(), Halt> {
+        let stays_consistent = is_consistent(&next) || !is_consistent(&self.checkpoint);
+        assert!(stays_consistent, "a checkpoint counts only stored parts, of one snapshot");
+
         next.sequence = self.checkpoint.sequence + 1;
         values.insert(0, (self.key.clone(), next.encode()));
 
@@ -474,6 +477,12 @@ impl<L: Log> Journal<L> {
     /// Returns the keys and values of parts, and records in `next` that these keys exist.
     fn values(&self, next: &mut Checkpoint, parts: Vec<Part>) -> Vec<(String, Bytes)> {
         let value = |Part { area, index, bytes }| {
+            let is_free = index >= self.checkpoint.areas[area].parts;
+            assert!(
+                is_free || !is_consistent(&self.checkpoint),
+                "a committed part is not replaced"
+            );
+
             next.areas[area].keys = next.areas[area].keys.max(index + 1);
             (part_key(&self.key, area, index), bytes)
         };
@@ -574,6 +583,13 @@ async fn read_area(
 
 pub(crate) fn damaged() -> worker::Error {
     "the stored state is incomplete or damaged; discard it with `ferromq flow reset`".into()
+}
+
+/// Only a damaged checkpoint lacks this property.
+fn is_consistent(checkpoint: &Checkpoint) -> bool {
+    let spare_area = state_area(checkpoint.snapshots) ^ 1;
+    checkpoint.areas[spare_area].parts == 0
+        && checkpoint.areas.iter().all(|area| area.parts <= area.keys)
 }
 
 fn state_area(snapshots: u64) -> usize {
