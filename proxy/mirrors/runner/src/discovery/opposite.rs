@@ -86,11 +86,7 @@ impl Opposite {
             let row = match table.read(&*site.backend()?, &format!("{KEY_PREFIX}{name}")).await {
                 Ok(row) => row,
                 Err(AppendError::Failed(failed)) => return unless_refused(failed),
-                Err(error) => {
-                    return Err(
-                        format!("cannot read the queue map of the way back: {error}").into()
-                    );
-                }
+                Err(error) => return Err(error.to_string().into()),
             };
             maps.extend(row.and_then(|row| serde_json::from_slice::<QueueMap>(&row.value).ok()));
         }
