@@ -22,7 +22,6 @@ use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::reply::ReplyCode;
 use protocol::whole_batch;
 
-use crate::archives::definition;
 use crate::migration;
 use crate::names::Reader;
 
@@ -223,7 +222,10 @@ async fn copy(mover: &Mover, from: &QueueRange, topic: &str) -> Result<i64, Erro
 }
 
 /// Stores the parts of an archive. Returns false if it has changed meanwhile, or the retirement has been cancelled.
-async fn save(mover: &Mover, archive: &mut Stored<definition::Archive>) -> Result<bool, Error> {
+async fn save(
+    mover: &Mover,
+    archive: &mut Stored<api_types::archives::Archive>,
+) -> Result<bool, Error> {
     let retirement = mover.source.status().await?.and_then(|it| it.retirement);
     if retirement.is_none_or(|it| it.id != mover.retirement) {
         return Ok(false);
