@@ -116,17 +116,28 @@ pub(crate) async fn emptying(
     }
     hazards.extend(Box::pin(crate::mirrors::emptying(cluster, topics)).await?);
     let may_be_state = |topic: &&str| flows::is_of_flows(topic) || mirrors::is_of_mirrors(topic);
-    let stored = match Box::pin(Definitions::read(cluster, info)).await {
+    match Box::pin(of_definitions(cluster, info, topics)).await {
         // A user who may delete a topic need not have the permission to read the definitions.
         Err(error) if !topics.iter().any(may_be_state) => {
             hazards.push(Hazard::of_unread_archives(&error));
-            return Ok(hazards);
         }
-        stored => stored?,
-    };
-    for topic in topics.iter().filter(|topic| may_be_state(topic)) {
-        hazards.extend(state_in_use(&stored, topic)?);
+        found => hazards.extend(found?),
     }
+    Ok(hazards)
+}
+
+/// The hazards that emptying these topics has for flows, mirrors and archives.
+async fn of_definitions(
+    cluster: &Cluster,
+    info: &ClusterInfo,
+    topics: &[&str],
+) -> Result<Vec<Hazard>, Error> {
+    let stored = Definitions::read(cluster, info).await?;
+    let flows = stored.of_kind("flow")?;
+    let mirrors = stored.of_kind("mirror")?;
+
+    let mut hazards =
+        Vec::from_iter(topics.iter().filter_map(|it| state_in_use(&flows, &mirrors, it)));
     hazards.extend(Box::pin(copies::emptying(cluster, info, &stored, topics)).await?);
     hazards.extend(Box::pin(losses::emptying(cluster, info, &stored, topics)).await?);
     Ok(hazards)
@@ -135,6 +146,7 @@ pub(crate) async fn emptying(
 /// The fields of a flow or a mirror from which the names of its topics are made.
 #[derive(Deserialize)]
 struct Identified {
+    #[serde(default)]
     identity: Identity,
 }
 
@@ -145,9 +157,13 @@ struct Identity {
     state_resets: u32,
 }
 
-fn state_in_use(stored: &Definitions, topic: &str) -> Result<Option<Hazard>, Error> {
+fn state_in_use(
+    flows: &[Stored<Identified>],
+    mirrors: &[Stored<Identified>],
+    topic: &str,
+) -> Option<Hazard> {
     let mirror_id = mirrors::mirror_id(topic);
-    let is_user = |definition: &Stored<Identified>| {
+    let is_user = |definition: &&Stored<Identified>| {
         let Identity { id, state_resets } = &definition.record.identity;
         match mirror_id {
             Some(wanted) => wanted == id,
@@ -159,7 +175,7 @@ fn state_in_use(stored: &Definitions, topic: &str) -> Result<Option<Hazard>, Err
         }
     };
 
-    let kind = if mirror_id.is_some() { "mirror" } else { "flow" };
-    let user = stored.of_kind(kind)?.into_iter().find(is_user);
-    Ok(user.map(|user| Hazard::StateInUse { topic: topic.to_owned(), kind, name: user.name }))
+    let (kind, all) = if mirror_id.is_some() { ("mirror", mirrors) } else { ("flow", flows) };
+    let name = all.iter().find(is_user)?.name.clone();
+    Some(Hazard::StateInUse { topic: topic.to_owned(), kind, name })
 }
