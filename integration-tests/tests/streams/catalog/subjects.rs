@@ -317,3 +317,39 @@ fn the_code_for_a_topic_publishes_in_the_format_of_the_topic() {
         }
     }
 }
+
+const WITH_DECODING: &str =
+    r#"subjects: [{name: orders-value, format: avro, schema: '"int"', decoding: {framing: none}}]"#;
+
+#[test]
+fn a_file_does_not_remove_a_format_unseen() {
+    let (_server, api) = start();
+    let declaration = "channels: [{channel: 'topic:orders', description: x}]";
+    let both = format!("{WITH_DECODING}\n{declaration}");
+    api.shell.fails("apply -f -", &both, &["would remove the `decoding`"]);
+
+    api.shell.apply(WITH_DECODING);
+    let plan = printed(&api.shell.run("apply -f - --dry-run", declaration));
+    assert!(plan.contains("format"), "{plan}");
+
+    ok(&api, "apply -f - --prune --yes", &format!("{WITH_DECODING}\nchannels: []"));
+    assert_eq!(versions(&api, "orders-value"), ["1"]);
+}
+
+#[test]
+fn a_bus_over_the_topic_of_another_team_cannot_remove_its_format() {
+    let first = ("initAuthenticationUser", r#"{"username":"root","password":"secret"}"#);
+    let (_server, shell) = integration_tests::shell::start(&[("auth.enabled", "true"), first]);
+    let root = shell.signed_in("root", "secret");
+    root.ok("user create ads", "secret");
+    root.apply("roles: [{name: ads, base: admin, names: ['ads-*'], users: [ads]}]");
+    root.apply(&format!(
+        "topics: [{{name: orders}}]\nbuses: [{{name: ads-view, topic: orders}}]\n{WITH_DECODING}"
+    ));
+    let before = root.ok("export", "");
+
+    let ads = root.signed_in("ads", "secret");
+    let declaration = "channels: [{channel: 'bus:ads-view', description: x}]";
+    ads.fails("apply -f -", declaration, &["Topic:orders"]);
+    assert_eq!(ads.signed_in("root", "secret").ok("export", ""), before);
+}

@@ -109,6 +109,10 @@ async fn replace(
     let store = catalogs.current_store().await?;
     let channel = of.channel.clone();
     let is_deletion = format.is_none();
+    if is_deletion {
+        let scope = format::scope(&channel, of.name.as_deref());
+        format::require_removal(&store.definitions, &caller, &scope)?;
+    }
     let swap = |place: &mut Option<Format>| match std::mem::replace(place, format) {
         None if is_deletion => {
             let kind = of.name.as_ref().map(|name| format!("/{name}")).unwrap_or_default();

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use api::{Caller, Collection, Deletion, Error, List, Needs, Plan, Result, UPDATE};
+use api::{Caller, Collection, Deletion, Error, List, Manifest, Needs, Plan, Result, UPDATE};
 use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration, Service, Team, TypeDeclaration};
+use registry::name::Scope;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::access::{Access, kind_of};
-use crate::save;
 use crate::state::Catalogs;
+use crate::{format, save};
 
 /// Only a super user may change a team or a service.
 #[rustfmt::skip]
@@ -29,6 +30,7 @@ pub(crate) fn all() -> Vec<Collection<Catalogs>> {
             name_of: channel_of,
             needs: update_channel,
             delete: Some(|catalogs, deletion| Box::pin(prune_channel(catalogs, deletion))),
+            kept: |catalogs, manifest| with_listed_subjects(catalogs, manifest, false),
             ..collection::<ChannelDeclaration>("channels", "Declarations of the catalogue, as for `PUT /v1/catalog/channels`.")
         },
         Collection::<Catalogs> {
@@ -36,6 +38,7 @@ pub(crate) fn all() -> Vec<Collection<Catalogs>> {
             needs: update_channel,
             optional_fields: &["compatibility", "schema"],
             delete: Some(|catalogs, deletion| Box::pin(prune_type(catalogs, deletion))),
+            kept: |catalogs, manifest| with_listed_subjects(catalogs, manifest, true),
             ..collection::<TypeDeclaration>("types", "Declarations of the catalogue, as for `PUT /v1/catalog/types`.")
         },
     ]
@@ -82,6 +85,21 @@ async fn stored(catalogs: &Arc<Catalogs>, caller: &Caller, kind: &str) -> Result
         entries.push(json!({"name": record.name, "channel": channel, "type": name}));
     }
     Ok(entries)
+}
+
+/// The types or the channels whose deletion would delete versions of a subject that the manifest lists.
+fn with_listed_subjects(catalogs: &Catalogs, manifest: &Manifest, of_types: bool) -> Vec<String> {
+    let Some(store) = &catalogs.store else { return Vec::new() };
+    let name = |scope: Scope| {
+        let has_format = store.definitions.format(&scope).is_some();
+        match &scope.kind {
+            // The type of a topic also owns its JSON Schema.
+            Some(kind) => (of_types && (has_format || scope.topic().is_some()))
+                .then(|| format!("{}/{kind}", scope.channel)),
+            None => (!of_types && has_format).then_some(scope.channel),
+        }
+    };
+    format::scopes_of_subjects(manifest, |_| true).into_iter().filter_map(name).collect()
 }
 
 async fn prune_named<D: Declaration>(catalogs: &Catalogs, deletion: Deletion<'_>) -> Result<Plan> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::Result;
+use api::{Caller, Error, Kind, Manifest, Result, UPDATE};
 use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration, Declarations, TypeDeclaration};
 use definitions::Definitions;
@@ -27,6 +27,67 @@ pub(crate) fn inherited_scope(definitions: &Definitions, scope: &Scope) -> Optio
     let is_replaced = definitions.declared_format(&inherited).is_some()
         && !definitions.declared_scopes().contains(&inherited);
     (!is_replaced).then_some(inherited)
+}
+
+/// A bus that is declared without a format removes that of its topic, which may have another owner.
+pub(crate) fn require_removal(
+    definitions: &Definitions,
+    caller: &Caller,
+    scope: &Scope,
+) -> Result<()> {
+    let inherited =
+        inherited_scope(definitions, scope).filter(|it| definitions.format(it).is_some());
+    match inherited.as_ref().and_then(Scope::topic) {
+        Some(topic) => caller.require(Kind::Topic, topic, UPDATE),
+        None => Ok(()),
+    }
+}
+
+/// The scope of a declaration that has no format.
+pub(crate) fn removed_by(mut declaration: impl Declaration) -> Option<Scope> {
+    let (channel, name, format) = declaration.format()?;
+    format.is_none().then(|| scope(channel, name))
+}
+
+/// The scopes that the entries of a manifest's list `subjects` can describe.
+pub(crate) fn scopes_of_subjects(
+    manifest: &Manifest,
+    selects: fn(&serde_json::Value) -> bool,
+) -> BTreeSet<Scope> {
+    let entries = manifest.entries("subjects").map(api::fields_of).filter(selects);
+    let names = entries.map(|entry| registry::name::canonical(&api::text_of(&entry["name"])));
+    names
+        .flat_map(|name| [true, false].map(|is_of_topic| Scope::of(&name, is_of_topic)))
+        .flatten()
+        .collect()
+}
+
+/// Checks the formats that the declarations of a manifest remove.
+pub(crate) fn check_removals(definitions: &Definitions, manifest: &Manifest) -> Result<()> {
+    // Saving reports a declaration that cannot be read.
+    let Ok(Declarations { channels, types, .. }) = serde_json::from_slice(&manifest.text) else {
+        return Ok(());
+    };
+    let decoded = scopes_of_subjects(manifest, |entry| !entry["decoding"].is_null());
+
+    let of_channels = channels.into_iter().filter_map(removed_by);
+    for scope in of_channels.chain(types.into_iter().filter_map(removed_by)) {
+        require_removal(definitions, &manifest.caller, &scope)?;
+        if decoded.contains(&scope) {
+            return Err(Error::invalid(format!(
+                "a declaration of `{}` has no `format`, so it would remove the `decoding` that `subjects` sets; \
+                 give it the format, or omit one of the two",
+                scope.channel
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The declaration that shows a format which a subject has without one. `empty` has only its name.
+pub(crate) fn undeclared<D: Declaration>(definitions: &Definitions, empty: D) -> Option<D> {
+    let mut declaration = added_to(definitions, empty);
+    declaration.format()?.2.is_some().then_some(declaration)
 }
 
 /// A stored declaration with the format that applies to it.

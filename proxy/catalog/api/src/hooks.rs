@@ -19,7 +19,7 @@ use crate::access::Access;
 use crate::save::{self, Saved};
 use crate::state::Catalogs;
 use crate::store::Store;
-use crate::{collections, inputs};
+use crate::{collections, format, inputs};
 
 /// Limit (Catalogue): Stored rules that are examined for loops when a rule is saved. The findings
 /// have no such limit.
@@ -35,7 +35,10 @@ pub fn resource(catalogs: &Arc<Catalogs>) -> Resource {
 }
 
 async fn apply(catalogs: Arc<Catalogs>, manifest: Arc<Manifest>, dry_run: bool) -> Result<Plan> {
-    let saved = save::apply(catalogs.current_store().await?, &manifest.text, dry_run).await?;
+    let store = catalogs.current_store().await?;
+    // The second call also sees the buses that the manifest has created.
+    format::check_removals(&store.definitions, &manifest)?;
+    let saved = save::apply(store, &manifest.text, dry_run).await?;
     let warning = |it: &Saved| {
         let declared: TypeDeclaration = serde_json::from_str(&it.texts.1).ok()?;
         precision_warning(&it.name, &declared.schema?)

@@ -274,6 +274,9 @@ pub(crate) async fn put_channel(
     Access(&call.caller).require(&call.body.channel, UPDATE)?;
     let store = catalogs.current_store().await?;
     check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
+    if let Some(scope) = format::removed_by(call.body.clone()) {
+        format::require_removal(&store.definitions, &call.caller, &scope)?;
+    }
     put(catalogs.clone(), call).await
 }
 
@@ -284,6 +287,9 @@ pub(crate) async fn put_type(
     Access(&call.caller).require(&call.body.channel, UPDATE)?;
     let store = catalogs.current_store().await?;
     check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
+    if let Some(scope) = format::removed_by(call.body.clone()) {
+        format::require_removal(&store.definitions, &call.caller, &scope)?;
+    }
     check(store, std::slice::from_ref(&call.body))?;
     check_bus(store, &call.body, &[])?;
     Ok(Json(Box::pin(save_type(store, &call.body, call.dry_run)).await?.1))
@@ -497,12 +503,18 @@ pub(crate) async fn apply(store: &Store, manifest: &[u8], dry_run: bool) -> Resu
         saved.push(described(Box::pin(save(store, it, dry_run)).await?));
     }
     for it in &channels {
+        let shown =
+            format::undeclared(&store.definitions, ChannelDeclaration::new(it.channel.clone()));
         let change = Box::pin(save(store, it.clone(), dry_run)).await?;
-        saved.push(described(or_inherited(store, &buses, (&it.channel, None), change)));
+        let (before, after) = or_inherited(store, &buses, (&it.channel, None), change);
+        saved.push(described((before.or(shown), after)));
     }
     for it in &types {
+        let empty = TypeDeclaration::new(it.channel.clone(), it.name.clone());
+        let shown = format::undeclared(&store.definitions, empty);
         let change = Box::pin(save_type(store, it, dry_run)).await?;
-        saved.push(described(or_inherited(store, &buses, (&it.channel, Some(&it.name)), change)));
+        let (before, after) = or_inherited(store, &buses, (&it.channel, Some(&it.name)), change);
+        saved.push(described((before.or(shown), after)));
     }
     Ok(saved)
 }
