@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use protocol::body::ClusterInfo;
-use protocol::internal::{is_of_group, is_of_proxies};
 use protocol::ordering::is_fifo;
 use serde::Serialize;
 
 use super::Progress;
 use super::group::{Group, TIMEOUT};
 use super::owner::Owners;
+use super::report::of_users;
 use super::spread::Spread;
 use crate::error::Error;
 use crate::handle::Admin;
@@ -134,9 +134,4 @@ impl AddPlan {
         }
         spread.apply(from, to, progress).await
     }
-}
-
-/// The names that do not belong to a consumer group, the event bridge, a flow or a mirror.
-pub(super) fn of_users<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
-    names.filter(|it| !is_of_group(it) && !is_of_proxies(it)).cloned().collect()
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use protocol::attributes::is_compacted;
 use protocol::body::scaling::{Dependents, Phase, StoredRange, Unread};
+use protocol::internal::{is_of_group, is_of_proxies};
 use protocol::name::{self, EVENT_RULES_TOPIC};
 use serde::Serialize;
 
-use super::add::of_users;
 use super::spread::Spread;
 use crate::stored::Definitions;
 
@@ -199,4 +199,9 @@ impl Rows {
             }
         }
     }
+}
+
+/// The names that do not belong to a consumer group, the event bridge, a flow or a mirror.
+pub(super) fn of_users<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
+    names.filter(|it| !is_of_group(it) && !is_of_proxies(it)).cloned().collect()
 }
