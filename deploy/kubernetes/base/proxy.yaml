@@ -71,6 +71,7 @@ spec:
           volumeMounts:
             - {name: secrets, mountPath: /run/secrets/ferromq}
             - {name: config, mountPath: /etc/ferromq}
+            - {name: query-files, mountPath: /var/tmp}
           ports:
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}
@@ -88,3 +89,4 @@ spec:
               - secret: {name: ferromq-certificate, optional: true}
               - secret: {name: "ferromq-files", optional: true}
         - {name: config, configMap: {name: ferromq}}
+        - {name: query-files, emptyDir: {}}

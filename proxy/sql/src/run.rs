@@ -10,7 +10,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, Statement};
 use sqlite::engine::{self, MemoryPool, SharedNumbers};
 use sqlite::ranking::{self, Ranking};
-use sqlite::{SELECT_BYTES_MAX, arithmetic};
+use sqlite::{SELECT_BYTES_MAX, arithmetic, spill};
 
 use crate::error::{Error, ErrorKind};
 use crate::functions;
@@ -24,6 +24,8 @@ use crate::vtab::{self, Environment};
 /// Limit (SQL): Memory of all queries of a proxy together. The queries of flows have their own.
 /// `values.limit` is `memory`.
 pub const MEMORY_BYTES_MAX: usize = 256 << 20;
+/// Limit (SQL): Temporary files of one query. `values.limit` is `disk`, also if their disk is nearly full.
+const FILE_BYTES_MAX: u64 = 4 << 30;
 /// Limit (SQL): One value. `values.limit` is `value`.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// Limit (SQL): One row as JSON. `values.limit` is `value`.
@@ -78,7 +80,13 @@ pub fn run(
     let omitted = optional_columns_in(sql);
     let environment = Environment { source, meter: meter.clone(), fields, has_pushdown, omitted };
     let watched = meter.clone();
-    let result = MEMORY.run(Box::new(move || watched.check().is_err()), || {
+    let must_stop = move || {
+        if spill::is_disk_full() || spill::bytes() > FILE_BYTES_MAX {
+            watched.stop(out_of_disk());
+        }
+        watched.check().is_err()
+    };
+    let result = MEMORY.run(Box::new(must_stop), || {
         let database = Database::open_for(sql, environment, options.now_ms).map_err(failure)?;
         let (columns, mut statement) = database.prepare(sql, &paths)?;
         meter.check()?;
@@ -121,6 +129,7 @@ impl Database {
     fn open(environment: &Environment, now_ms: i64) -> rusqlite::Result<Self> {
         let numbers = SharedNumbers::default();
         let mut connection = engine::open(VALUE_BYTES_MAX, &numbers)?;
+        spill::allow(&connection)?;
         times::register(&connection)?;
         functions::register(&connection, now_ms)?;
         vtab::register(&connection, environment)?;
@@ -302,7 +311,20 @@ fn out_of_memory() -> Error {
     Error::new(ErrorKind::Limit("memory"), message)
 }
 
+fn out_of_disk() -> Error {
+    let message = format!(
+        "the query needs more than {} GiB of temporary files, or the proxy's temporary folder is full or read-only; \
+         narrow the query with a condition on stored_ms, or set TMPDIR for the proxy",
+        FILE_BYTES_MAX >> 30
+    );
+    Error::new(ErrorKind::Limit("disk"), message)
+}
+
 fn failure(error: rusqlite::Error) -> Error {
+    use ErrorCode::{CannotOpen, DiskFull, SystemIoFailure};
+    if matches!(error.sqlite_error_code(), Some(DiskFull | CannotOpen | SystemIoFailure)) {
+        return out_of_disk();
+    }
     if error.sqlite_error_code() == Some(ErrorCode::TooBig) {
         let message = format!(
             "a value is larger than the limit of {} MiB; aggregate fewer rows, or skip large bodies with a \

@@ -233,12 +233,33 @@ fn mistakes_and_limits_have_clear_errors() {
 }
 
 #[test]
-fn grouping_by_a_field_does_not_keep_the_bodies() {
+fn grouping_needs_files_only_if_it_keeps_the_bodies() {
+    struct FileSize(u64, Vec<String>);
+    impl sql::Output for FileSize {
+        fn columns(&mut self, _: Vec<sql::ResultColumn>) -> Result<(), sql::Error> {
+            Ok(())
+        }
+
+        fn row(&mut self, json: &str) -> Result<bool, sql::Error> {
+            self.0 = sqlite::spill::bytes();
+            self.1.push(json.to_owned());
+            Ok(true)
+        }
+    }
+
     let body = format!(r#"{{"city": "Oslo", "note": "{}"}}"#, "x".repeat(1 << 20));
     let source = messages(&[("", "", body)], 270);
     let sql = "SELECT body ->> '$.city' AS city, count(*) FROM topic('many') GROUP BY city";
-    assert_eq!(run(&source, sql, true).unwrap().rows, [r#"["Oslo",270]"#]);
-    assert_eq!(run(&source, sql, false).unwrap_err().kind, ErrorKind::Limit("memory"));
+    let _turn = TURN.lock();
+    for has_pushdown in [true, false] {
+        let mut output = FileSize(0, Vec::new());
+        let options = sql::Options { now_ms: 0, has_pushdown };
+        sql::run(sql, options, source.clone(), &Arc::default(), &mut output).unwrap();
+
+        assert_eq!(output.1, [r#"["Oslo",270]"#]);
+        assert_eq!(output.0 > sql::MEMORY_BYTES_MAX as u64, !has_pushdown, "{}", output.0);
+        assert_eq!(sqlite::spill::bytes(), 0);
+    }
 }
 
 #[test]

@@ -52,7 +52,8 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         {{- $args := list "server" "proxy" "-c" "/etc/ferromq/ferromq.toml" }}
-        {{- include "ferromq.container" (merge (dict "name" "proxy" "args" $args "env" $env) $pod) | nindent 8 }}
+        {{- $mounts := "- {name: query-files, mountPath: /var/tmp}" }}
+        {{- include "ferromq.container" (merge (dict "name" "proxy" "args" $args "env" $env "mounts" $mounts) $pod) | nindent 8 }}
           ports:
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}
@@ -65,6 +66,7 @@ spec:
           {{- include "ferromq.probes" (dict "start" 60) | nindent 10 }}
       volumes:
         {{- include "ferromq.volumes" $pod | nindent 8 }}
+        - {name: query-files, emptyDir: {}}
 {{- if $proxy.replicasMax }}
 {{- if lt (int $proxy.replicasMax) (int $proxy.replicas) }}
   {{- fail "proxy.replicasMax must be 0, or at least proxy.replicas" }}

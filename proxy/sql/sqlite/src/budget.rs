@@ -9,8 +9,8 @@
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::ptr;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use rusqlite::ffi;
@@ -197,6 +197,7 @@ struct Allocator {
 }
 
 static ALLOCATOR: OnceLock<Option<Allocator>> = OnceLock::new();
+static SYSTEM_CALLS: Once = Once::new();
 
 fn install_allocator() -> Result<(), Error> {
     // SAFETY: Every use of SQLite is within a budget and waits for this closure, so no other thread is inside
@@ -215,6 +216,10 @@ fn install_allocator() -> Result<(), Error> {
         (ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods) == ffi::SQLITE_OK)
             .then_some(default)
     });
+    // This starts SQLite, which needs the allocator.
+    if allocator.is_some() {
+        SYSTEM_CALLS.call_once(crate::spill::install);
+    }
     let missing = || Error::new(ErrorKind::Failed, "cannot limit the memory of SQLite");
     allocator.as_ref().map(drop).ok_or_else(missing)
 }

@@ -21,6 +21,7 @@ pub mod scalar;
 mod search;
 mod selects;
 mod shared;
+pub mod spill;
 mod sum;
 pub mod tokens;
 pub mod value;
