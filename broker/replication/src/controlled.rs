@@ -9,14 +9,15 @@ mod registration;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use protocol::body::{ReplicasInfo, SyncStateSet};
 use protocol::frame::Command;
 use protocol::header::controller::{
-    AlterSyncStateSet, AlterSyncStateSetReply, HeartbeatToControllerReply, INTACT, REPORTED_IN,
-    UNVERIFIED,
+    AlterSyncStateSet, AlterSyncStateSetReply, ELECTS_UNCLEAN, HeartbeatToControllerReply, INTACT,
+    REPEATED, REPORTED_IN, UNVERIFIED,
 };
 use protocol::header::route::BrokerHeartbeat;
 use protocol::json::{self, Dialect};
@@ -80,6 +81,7 @@ pub async fn run(
             no_master: None,
             must_register: false,
             is_ahead: false,
+            unanswered: None,
         };
         told.run_until_cancelled(task.register()).await.is_some() && task.run(&told).await
     };
@@ -161,6 +163,8 @@ struct Task {
     must_register: bool,
     /// The log has an epoch that the controllers have not issued, and may issue later for other messages.
     is_ahead: bool,
+    /// The epochs of the master and of the in-sync set in which a proposal has had no definite answer.
+    unanswered: Option<(i32, i32)>,
 }
 
 /// The group has no master, as far as this broker knows.
@@ -275,7 +279,11 @@ impl Task {
 
         let mut answer = Answer::Unreachable;
         while let Some((address, reply)) = answered.recv().await {
+            let elects_unclean = reply.fields.get(ELECTS_UNCLEAN).is_some();
             if let Some(known) = of_the_leader(reply) {
+                if let Some(leader) = self.replica.leader() {
+                    leader.may_be_unclean.store(elects_unclean, Ordering::Relaxed);
+                }
                 return Answer::Leader { address, known };
             }
             answer = Answer::NoLeader;
@@ -505,21 +513,37 @@ impl Task {
             sync_state_set_epoch: self.in_sync_epoch,
         };
         let body = json::write(&set, Dialect::Fastjson);
-        match self.links.ask::<AlterSyncStateSet>(&request, body, ANSWER).await {
+        let mut command = Command::request(Code::ControllerAlterSyncStateSet.to_wire(), &request);
+        let epochs = (epoch, self.in_sync_epoch);
+        let is_repeated = self.unanswered.replace(epochs) == Some(epochs);
+        if is_repeated {
+            command.fields = command.fields.with(REPEATED, "true");
+        }
+
+        match self.links.send::<AlterSyncStateSet>(command.with_body(body), ANSWER).await {
             Ok((AlterSyncStateSetReply { new_sync_state_set_epoch: epoch }, _)) => {
                 info!(in_sync = ?wanted, "the in-sync set has changed");
                 self.in_sync_epoch = epoch;
                 self.replica.agreed(InSync { members: wanted, epoch, replicas: self.replicas });
             }
             Err(Failed::Refused { code, remark }) => {
+                info!(code, remark, "the controller rejected the change of the in-sync set");
                 // The set may be another than was thought, or this one is no master any more: ask what is true.
+                let agreed = self.links.group().await;
+                let is_unchanged = agreed.as_ref().is_some_and(|GroupInfo { replicas, .. }| {
+                    (replicas.master_epoch, replicas.sync_state_set_epoch) == epochs
+                });
+
+                // The refusal of a repetition does not show that the first request was refused too.
                 let certain =
                     [ReplyCode::ControllerBrokerNotAlive, ReplyCode::ControllerInvalidReplicas];
-                if certain.iter().any(|it| it.to_wire() == code) {
+                if certain.iter().any(|it| it.to_wire() == code) && (!is_repeated || is_unchanged) {
+                    self.unanswered = None;
                     self.replica.refused();
                 }
-                info!(code, remark, "the controller rejected the change of the in-sync set");
-                self.learn().await;
+                if let Some(agreed) = agreed {
+                    self.follow_group(agreed).await;
+                }
             }
             Err(error) => {
                 warn!(%error, "the controller has not confirmed the change of the in-sync set; waiting for the replicas of both \

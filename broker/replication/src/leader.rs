@@ -133,6 +133,8 @@ pub struct Leader {
     pub lacks_failover: Mutex<Option<String>>,
     /// The group as the controllers have last described it, for tools that they do not accept.
     pub sync_state: Mutex<Option<ReplicasInfo>>,
+    /// The controllers may replace this master by a replica that lacks messages.
+    pub may_be_unclean: AtomicBool,
 }
 
 impl fmt::Debug for Leader {
@@ -197,6 +199,7 @@ impl Leader {
             refused: AtomicU64::new(0),
             lacks_failover: Mutex::default(),
             sync_state: Mutex::default(),
+            may_be_unclean: AtomicBool::new(false),
             settings,
         });
 
@@ -468,6 +471,14 @@ impl Leader {
     /// The newest epoch of the log. A master that has never had a replica has none.
     pub fn last_epoch(&self) -> Option<i32> {
         self.epochs.lock().last().map(|epoch| epoch.number)
+    }
+
+    /// The log position at which the first epoch after this one begins.
+    pub fn end_of_epoch(&self, number: i32) -> Option<u64> {
+        let epochs = self.epochs.lock();
+        // An epoch that begins with the log has replaced those of another history.
+        let later = epochs.all().iter().find(|epoch| epoch.number > number);
+        later.map(|epoch| epoch.start).filter(|start| *start > 0)
     }
 
     /// Holds back writes if the next call does not come `within` this time. `None` ends that.

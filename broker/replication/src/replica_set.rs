@@ -22,7 +22,7 @@
 //! Every replica that the controller may count as a member has the log up to [`ReplicaSet::safe`],
 //! and that position never decreases. So a follower joins only if it has all safe messages, and the
 //! master waits for both the agreed set and the proposed one. A proposal whose answer is lost stays
-//! open, because the controller may have accepted it.
+//! open, because the controller may have accepted it. It is repeated until the set has a new epoch.
 //!
 //! # After a crash
 //!

@@ -12,10 +12,10 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::controller::{
     AlterSyncStateSet, AlterSyncStateSetReply, ApplyBrokerId, ApplyBrokerIdReply, CHECK_CODE,
-    CleanControllerBrokerData, ElectMaster, ElectMasterReply, GetMetaDataReply, GetNextBrokerId,
-    GetNextBrokerIdReply, GetReplicaInfo, GetReplicaInfoReply, HeartbeatToControllerReply,
-    INCARNATION, INTACT, KEEPS_IN_SYNC, LEAVES, MASTER_INCARNATION, REPORTED_IN,
-    RegisterBrokerToController, RegisterBrokerToControllerReply, UNVERIFIED,
+    CleanControllerBrokerData, ELECTS_UNCLEAN, ElectMaster, ElectMasterReply, GetMetaDataReply,
+    GetNextBrokerId, GetNextBrokerIdReply, GetReplicaInfo, GetReplicaInfoReply,
+    HeartbeatToControllerReply, INCARNATION, INTACT, KEEPS_IN_SYNC, LEAVES, MASTER_INCARNATION,
+    REPEATED, REPORTED_IN, RegisterBrokerToController, RegisterBrokerToControllerReply, UNVERIFIED,
 };
 use protocol::header::route::BrokerHeartbeat;
 use protocol::java_properties;
@@ -242,7 +242,11 @@ fn heartbeat(controller: &Controller, peer: &Arc<Peer>, request: &Command<'_>) -
         master_epoch: Some(group.epoch),
         sync_state_set_epoch: Some(group.in_sync_epoch),
     };
-    Ok(Command::reply(&known).with_remark("Heart beat success"))
+    let mut reply = Command::reply(&known).with_remark("Heart beat success");
+    if controller.config.load().elect_unclean {
+        reply.fields = reply.fields.with(ELECTS_UNCLEAN, "true");
+    }
+    Ok(reply)
 }
 
 fn note_heartbeat(
@@ -319,7 +323,9 @@ async fn alter_in_sync(controller: &Controller, request: &Command<'_>) -> Answer
         controller.agreement.read(|groups| groups.get(&name).is_none_or(must_live))
             && !controller.may_join(&name, **id)
     };
-    if let Some(dead) = body.sync_state_set.iter().find(is_dead) {
+    if request.fields.get(REPEATED).is_none()
+        && let Some(dead) = body.sync_state_set.iter().find(is_dead)
+    {
         let remark = format!(
             "Rejecting alter syncStateSet request because the replicas {{{dead}}} don't alive"
         );

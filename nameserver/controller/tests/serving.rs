@@ -10,7 +10,8 @@ use protocol::body::{BrokerReplicasInfo, SyncStateSet};
 use protocol::frame::Command;
 use protocol::header::controller::{
     AlterSyncStateSet, ApplyBrokerId, ElectMaster, ElectMasterReply, GetMetaDataReply,
-    GetNextBrokerId, HeartbeatToControllerReply, KEEPS_IN_SYNC, LEAVES, RegisterBrokerToController,
+    GetNextBrokerId, HeartbeatToControllerReply, KEEPS_IN_SYNC, LEAVES, REPEATED,
+    RegisterBrokerToController,
 };
 use protocol::header::route::BrokerHeartbeat;
 use protocol::json::{self, Dialect};
@@ -183,7 +184,7 @@ impl Broker {
         broker
     }
 
-    async fn beat(&self, controller: &str) -> HeartbeatToControllerReply {
+    fn heartbeat(&self) -> Command<'static> {
         let header = BrokerHeartbeat {
             cluster_name: "c".into(),
             broker_addr: format!("address-{}", self.id),
@@ -197,7 +198,11 @@ impl Broker {
         };
         let mut command = Command::request(Code::BrokerHeartbeat.to_wire(), &header);
         command.fields = command.fields.with(KEEPS_IN_SYNC, "true");
-        let reply = self.pool.call(controller, command, TIMEOUT).await.unwrap();
+        command
+    }
+
+    async fn beat(&self, controller: &str) -> HeartbeatToControllerReply {
+        let reply = self.pool.call(controller, self.heartbeat(), TIMEOUT).await.unwrap();
         successful(reply).unwrap().fields.read().unwrap()
     }
 
@@ -377,6 +382,46 @@ async fn one_controller_alone_keeps_what_it_knows() {
         drop(broker);
         controllers.stop_one(0).await;
         controllers.start_one(0).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_change_of_the_in_sync_set_is_not_refused_for_a_dead_member() {
+    let controllers = Controllers::start(1).await;
+    let address = controllers.addresses[0].clone();
+    let pool = Pool::new(Shutdown::new());
+    controllers.leader(&pool).await;
+    let master = Broker::join(1, &address).await;
+    let follower = Broker::join(2, &address).await;
+    let elected = master.elect(&address, 1, false).await.unwrap();
+
+    // A member that has announced its shutdown cannot join.
+    let mut leaving = follower.heartbeat();
+    leaving.fields = leaving.fields.with(LEAVES, "true");
+    follower.pool.call(&address, leaving, TIMEOUT).await.unwrap();
+
+    let header = AlterSyncStateSet {
+        broker_name: named("g"),
+        master_broker_id: Some(1),
+        master_epoch: elected.master_epoch,
+        invoke_time: 0,
+    };
+    let set = SyncStateSet {
+        sync_state_set: [1, 2].into(),
+        sync_state_set_epoch: elected.sync_state_set_epoch.unwrap(),
+    };
+    for (is_repeated, expected) in [
+        (false, ReplyCode::ControllerBrokerNotAlive),
+        (true, ReplyCode::Success),
+        // The master reads the set after this refusal, and does not drop its proposal.
+        (true, ReplyCode::ControllerAlterSyncStateSetFailed),
+    ] {
+        let command = Command::request(Code::ControllerAlterSyncStateSet.to_wire(), &header);
+        let mut command = command.with_body(json::write(&set, Dialect::Fastjson));
+        if is_repeated {
+            command.fields = command.fields.with(REPEATED, "true");
+        }
+        assert_eq!(pool.call(&address, command, TIMEOUT).await.unwrap().code, expected.to_wire());
     }
 }
 

@@ -137,6 +137,13 @@ header! {
 /// sync with the next master. A stock master begins alone.
 pub const KEEPS_IN_SYNC: &str = "keepsInSync";
 
+/// The field that marks a change of the in-sync set as the repetition of one without an answer. The controller accepts it
+/// even if a new member has died, because only a new epoch of the set keeps the earlier request from being accepted later.
+pub const REPEATED: &str = "repeated";
+
+/// The field with which a controller tells the sender of a heartbeat that it may elect a replica that lacks messages.
+pub const ELECTS_UNCLEAN: &str = "electsUnclean";
+
 /// The field with which a broker of ours says, in heartbeats and when it asks for an election, that it is about to end:
 /// another member of the in-sync set is to be master, and nobody is to wait for it.
 pub const LEAVES: &str = "leaves";

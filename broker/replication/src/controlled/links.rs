@@ -139,8 +139,16 @@ impl Links {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<(R::Reply, Command<'static>), Failed> {
-        let command = self.marked(Command::request(R::CODE.to_wire(), request).with_body(body));
-        let reply = self.call(command, timeout).await?;
+        self.send::<R>(Command::request(R::CODE.to_wire(), request).with_body(body), timeout).await
+    }
+
+    /// Like [`Self::ask`], for a request with further fields.
+    pub(super) async fn send<R: protocol::request::Request>(
+        &mut self,
+        command: Command<'static>,
+        timeout: Duration,
+    ) -> Result<(R::Reply, Command<'static>), Failed> {
+        let reply = self.call(self.marked(command), timeout).await?;
         read_reply::<R>(reply)
     }
 
