@@ -4,6 +4,7 @@
 //! restored backup, agree on the first message of each queue. The store frees the space of purged
 //! messages.
 
+mod compacted;
 mod copies;
 pub(crate) mod window;
 
@@ -16,6 +17,8 @@ use broker_core::broker::Broker;
 use broker_core::{deleted_unread, readers};
 use broker_state::events::Event;
 use broker_state::topics::Topic;
+use protocol::attributes::{self, COMPACTION_RETENTION_BYTES, COMPACTION_RETENTION_MS};
+use protocol::internal;
 use protocol::reply::Refusal;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -46,7 +49,30 @@ struct Watched {
 struct Limited {
     topic: Arc<Topic>,
     time_ms: Option<i64>,
+    bytes: Option<u64>,
     queues: HashMap<QueueRef, Progress>,
+}
+
+/// The limits that the master applies to a topic with purges.
+#[derive(Debug, Default)]
+struct Limits {
+    time_ms: Option<i64>,
+    bytes: Option<u64>,
+}
+
+impl Limits {
+    fn of(topic: &Topic, default_ms: i64) -> Self {
+        // The internal compacted topics have values that must not expire.
+        if topic.is_compacted && internal::contents(&topic.name).is_none() {
+            let limit = |key| attributes::number(&topic.config.attributes, key);
+            let bytes = limit(COMPACTION_RETENTION_BYTES).and_then(|it| it.try_into().ok());
+            Self { time_ms: limit(COMPACTION_RETENTION_MS), bytes }
+        } else if topic.retention.is_until_purged() {
+            Self { time_ms: topic.retention.time_ms(default_ms), bytes: topic.retention.bytes }
+        } else {
+            Self::default()
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -55,6 +81,8 @@ struct Progress {
     due_ms: i64,
     first: i64,
     window: Option<Window>,
+    /// The size of a compacted queue, as far as it has been measured.
+    size: compacted::Size,
 }
 
 /// Purges expired messages until the role of this master ends.
@@ -92,16 +120,15 @@ impl Watched {
         let mut known: HashMap<_, _> =
             self.topics.drain(..).map(|old| (old.topic.name.clone(), old)).collect();
         for topic in broker.state.topics.special() {
-            let time_ms = topic.retention.time_ms(default_ms);
-            if topic.retention.is_until_purged()
-                && (time_ms.is_some() || topic.retention.bytes.is_some())
-            {
+            let Limits { time_ms, bytes } = Limits::of(&topic, default_ms);
+            if time_ms.is_some() || bytes.is_some() {
                 let old = known.remove(&topic.name);
                 let old =
                     old.filter(|old| Arc::ptr_eq(&old.topic, &topic) && old.time_ms == time_ms);
                 self.topics.push(old.unwrap_or_else(|| Limited {
                     topic,
                     time_ms,
+                    bytes,
                     queues: HashMap::new(),
                 }));
             }
@@ -134,7 +161,11 @@ impl Limited {
         let store = &broker.store;
         let mut events = Vec::new();
         for (queue_id, queue) in store.queues_of(&self.topic.name) {
-            match self.expired_end(broker, queue, now_ms) {
+            let end = match self.topic.is_compacted {
+                true => self.expired_values_end(broker, queue, now_ms),
+                false => self.expired_end(broker, queue, now_ms),
+            };
+            match end {
                 Ok(Some(offset)) => {
                     let offset = self.within_segment(queue_id, store.first_offset(queue), offset);
                     events.push(Event::Purged {
@@ -164,9 +195,9 @@ impl Limited {
     ) -> io::Result<Option<i64>> {
         let store = &*broker.store;
         let first = store.first_offset(queue);
-        let window = self.topic.retention.bytes.map(|limit| Window::new(limit, first));
+        let window = self.bytes.map(|limit| Window::new(limit, first));
         let progress =
-            self.queues.entry(queue).or_insert(Progress { due_ms: now_ms, first, window });
+            self.queues.entry(queue).or_insert_with(|| Progress::new(now_ms, first, window));
         if std::mem::replace(&mut progress.first, first) > first {
             // The queue has adopted earlier messages.
             self.queues.remove(&queue);
@@ -175,7 +206,7 @@ impl Limited {
 
         let mut end = first;
         if let Some(time_ms) = self.time_ms.filter(|_| progress.due_ms <= now_ms) {
-            progress.due_ms = now_ms.saturating_add((time_ms / PURGES_MAX).min(PAUSE_MAX_MS));
+            progress.postpone(time_ms, now_ms);
             end = match progress.end_by_time(store, queue, time_ms, now_ms) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     store.offset_after_older_ranges(queue, now_ms.saturating_sub(time_ms))
@@ -197,6 +228,32 @@ impl Limited {
         Ok((end > first).then_some(end))
     }
 
+    /// Like [`Self::expired_end`], for a compacted topic.
+    fn expired_values_end(
+        &mut self,
+        broker: &Broker,
+        queue: QueueRef,
+        now_ms: i64,
+    ) -> io::Result<Option<i64>> {
+        // A retirement copies the topic in steps, and must see each tombstone.
+        if broker.state.scaling.status().retirement.is_some() {
+            return Ok(None);
+        }
+        let first = broker.state.compaction.min_offset(&broker.store, queue);
+        let progress =
+            self.queues.entry(queue).or_insert_with(|| Progress::new(now_ms, first, None));
+
+        let mut end = first;
+        if let Some(time_ms) = self.time_ms.filter(|_| progress.due_ms <= now_ms) {
+            progress.postpone(time_ms, now_ms);
+            end = compacted::end_by_time(broker, queue, now_ms.saturating_sub(time_ms))?;
+        }
+        if let Some(limit) = self.bytes {
+            end = end.max(progress.size.end(broker, queue, limit)?);
+        }
+        Ok((end > first).then_some(end))
+    }
+
     /// Limits a purge to the segment of a moved queue that has the message `first`. The next
     /// segment is on another broker, and may have newer messages.
     fn within_segment(&self, queue_id: i32, first: i64, end: i64) -> i64 {
@@ -207,6 +264,14 @@ impl Limited {
 }
 
 impl Progress {
+    fn new(due_ms: i64, first: i64, window: Option<Window>) -> Self {
+        Self { due_ms, first, window, size: compacted::Size::default() }
+    }
+
+    fn postpone(&mut self, time_ms: i64, now_ms: i64) {
+        self.due_ms = now_ms.saturating_add((time_ms / PURGES_MAX).min(PAUSE_MAX_MS));
+    }
+
     /// The offset after the messages that were stored before `time_ms`. It also notes when the next one
     /// will be.
     fn end_by_time(

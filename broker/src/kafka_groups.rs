@@ -22,6 +22,7 @@ use coordinator::{Call, Error, Group, Kind, POLL_MS, Reply, Request, Timing};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::kafka::{self, COORDINATOR_TOPIC};
+use protocol::level::Feature;
 use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::blocking::spawn_blocking;
@@ -163,6 +164,7 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
         if let (Request::Beat(kind, _), Some(config)) = (request, &config) {
             entry.group.timing = Timing::of(&config.attributes, *kind);
         }
+        entry.group.mixes_protocols = broker.store.level().allows(Feature::MixedGroups);
         let reply = entry.group.handle(request, now_ms(broker));
 
         let before = entry.end;

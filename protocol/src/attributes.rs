@@ -80,8 +80,10 @@ pub const KAFKA_STORAGE: &str = "kafka.storage";
 pub const KEY_PARTITIONER: &str = "key.partitioner";
 /// The age up to which the replaced values of a compacted topic can be read; see [`compaction_lag_ms`].
 pub const COMPACTION_LAG_MS: &str = "compaction.lag.ms";
-/// The age after which a value of a compacted topic is deleted with its log file.
+/// The age after which a value of a compacted topic is deleted.
 pub const COMPACTION_RETENTION_MS: &str = "compaction.retention.ms";
+/// The size of the newest values that each queue of a compacted topic keeps.
+pub const COMPACTION_RETENTION_BYTES: &str = "compaction.retention.bytes";
 /// With `true`, another spelling of -1 for [`RETENTION_MS`].
 pub const RETENTION_UNLIMITED: &str = "retention.unlimited";
 
@@ -182,7 +184,7 @@ pub fn check_partitioner(
 }
 
 /// Attributes of topics.
-pub static TOPIC: [Attribute; 21] = [
+pub static TOPIC: [Attribute; 22] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
     // Brokers let this and `KEY_PARTITIONER` change only before the first message of a topic.
     attribute(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
@@ -208,6 +210,7 @@ pub static TOPIC: [Attribute; 21] = [
     attribute(KEY_PARTITIONER, Values::OneOf(&["murmur2"])),
     attribute(COMPACTION_LAG_MS, Values::Range(0, i64::MAX)),
     attribute(COMPACTION_RETENTION_MS, Values::Range(0, i64::MAX)),
+    attribute(COMPACTION_RETENTION_BYTES, Values::Range(0, i64::MAX)),
     attribute(RETENTION_UNLIMITED, Values::Flag),
     attribute(RETENTION_MS, Values::Range(-1, i64::MAX)),
     attribute(RETENTION_BYTES, Values::Range(-1, i64::MAX)),

@@ -6,6 +6,7 @@ pub mod codec;
 pub mod error;
 pub mod field;
 pub mod group_settings;
+pub mod leader_epochs;
 pub mod placement;
 pub mod producer_state;
 pub mod records;
@@ -71,6 +72,15 @@ pub struct Guard {
     pub bytes: Option<usize>,
 }
 
+/// The error for a value of `kafkaRack` or `kafka.rack`.
+pub const RACK_RULE: &str = "expected 1 to 255 letters, digits, `.`, `_`, `-` or `/`";
+
+/// Whether a text follows [`RACK_RULE`].
+pub fn is_rack(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
+    (1..=255).contains(&text.len()) && text.bytes().all(is_allowed)
+}
+
 /// The value of the key `topic/STORED_NAME` in [`CONFIG_TOPIC`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -90,6 +100,9 @@ pub struct TopicRecord {
     /// An upper bound of the time by which the timestamps of producers were ahead, if that was much.
     #[serde(rename = "leadMs", skip_serializing_if = "Option::is_none")]
     pub lead_ms: Option<i64>,
+    /// Only a topic that has been on a broker group with unclean failovers has them.
+    #[serde(rename = "leaderEpochs", skip_serializing_if = "Option::is_none")]
+    pub leader_epochs: Option<leader_epochs::LeaderEpochs>,
 }
 
 /// A queue of an ordinary topic that has the records of a partition before the offset `end`.

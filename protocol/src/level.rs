@@ -68,6 +68,14 @@ pub enum Feature {
     Deduplication,
     /// A topic records its deliveries.
     RecordedDeliveries,
+    /// A Kafka group has members of both protocols.
+    MixedGroups,
+    /// The record of a Kafka topic has leader epochs.
+    LeaderEpochs,
+    /// The ACLs of the user `*` apply to all users.
+    AclsForAllUsers,
+    /// The secret of a user consists of SCRAM credentials.
+    ScramCredentials,
 }
 
 impl Feature {
@@ -87,6 +95,10 @@ impl Feature {
             | Self::Deduplication
             | Self::RecordedDeliveries
             | Self::PackedStates
+            | Self::MixedGroups
+            | Self::LeaderEpochs
+            | Self::AclsForAllUsers
+            | Self::ScramCredentials
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
             | Self::SealedDefinitions
@@ -107,6 +119,10 @@ impl Feature {
             Self::OrderByMessageGroup => "passing the messages of a blocked message group",
             Self::Broadcasting => "the message model of a group",
             Self::Lanes => "a group with lanes",
+            Self::MixedGroups => "a group with both of Kafka's protocols",
+            Self::LeaderEpochs => "the leader epoch of a Kafka topic",
+            Self::AclsForAllUsers => "an ACL for all users",
+            Self::ScramCredentials => "storing a SCRAM credential",
             Self::Deduplication => "a deduplication window",
             Self::RecordedDeliveries => "recording the deliveries of a topic",
             Self::SecondSecret => "keeping the old password of a user",

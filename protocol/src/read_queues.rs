@@ -19,6 +19,10 @@ pub const CONSUMER_FIELD: &str = "quotaGroup";
 pub const CLIENT_FIELD: &str = "quotaClient";
 /// The header field that is present with [`ReadQueues::takes_batches`].
 pub const BATCHES_FIELD: &str = "kafkaBatches";
+/// The header field with [`ReadQueues::master_epoch`].
+pub const EPOCH_FIELD: &str = "masterEpoch";
+/// With this header field, a slave serves the read from its own log.
+pub const REPLICA_FIELD: &str = "fromReplica";
 /// The maximum number of queues in a request.
 pub const QUEUES_MAX: usize = 100_000;
 /// Limit (Kafka): Records that one Fetch reads from one broker group. A single record or batch
@@ -27,7 +31,7 @@ pub const BYTES_MAX: u32 = 8 << 20;
 /// Limit (Kafka): Wait of a Fetch. A request for a longer wait gets this one.
 pub const WAIT_MAX_MS: u32 = 30_000;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadQueues {
     /// How long the broker waits while every queue is read at its end.
     pub wait_ms: u32,
@@ -40,6 +44,9 @@ pub struct ReadQueues {
     pub client: Option<String>,
     /// Whether Kafka's batches are returned as they are stored. The first one may begin before the offset.
     pub takes_batches: bool,
+    /// The epoch of the master that the reader knows. A master with another one returns no records. For a read of
+    /// offsets alone, its [`QueueResult::next_offset`] is the end of the queue after that epoch.
+    pub master_epoch: Option<i32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,6 +96,9 @@ impl ReadQueues {
         if self.takes_batches {
             command.fields = command.fields.with(BATCHES_FIELD, "true");
         }
+        if let Some(epoch) = self.master_epoch {
+            command.fields = command.fields.with(EPOCH_FIELD, epoch.to_string());
+        }
         command.with_body(body)
     }
 
@@ -107,14 +117,7 @@ impl ReadQueues {
                 bytes_max: u32::from_be_bytes(take(rest)?),
             });
         }
-        rest.is_empty().then_some(Self {
-            wait_ms,
-            bytes_max,
-            queues,
-            consumer: None,
-            client: None,
-            takes_batches: false,
-        })
+        rest.is_empty().then(|| Self { wait_ms, bytes_max, queues, ..Self::default() })
     }
 }
 

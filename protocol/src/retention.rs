@@ -168,7 +168,9 @@ impl Fallback {
 /// The kind of topic and the remedy, if the messages of such a topic cannot be purged.
 fn refusal(attributes: &Attributes) -> Option<&'static str> {
     if attributes::is_compacted(attributes) {
-        return Some("a compacted topic; to let its values expire, set compaction.retention.ms");
+        return Some(
+            "a compacted topic; to let its values expire, set compaction.retention.ms or compaction.retention.bytes",
+        );
     }
 
     let is_lite = attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "LITE");

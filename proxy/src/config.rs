@@ -34,6 +34,8 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     /// The address that Kafka clients get from listeners without their own `advertise`.
     pub kafka_advertise: Option<String>,
+    /// The zone of this proxy, for Kafka's consumers with a `client.rack`.
+    pub kafka_rack: Option<String>,
     /// The number of partitions of a topic that a Kafka client creates without giving one.
     pub kafka_partitions: i32,
     pub nameservers: Vec<String>,
@@ -99,6 +101,7 @@ impl Default for Config {
             gateway: proxy_gateway::Config::default(),
             listeners: Vec::new(),
             kafka_advertise: None,
+            kafka_rack: None,
             kafka_partitions: 1,
             nameservers: Vec::new(),
             certificate: None,
@@ -377,6 +380,10 @@ impl Values {
         config.kafka_partitions = self.get("kafka.partitions", config.kafka_partitions)?;
         if !QUEUES.contains(&config.kafka_partitions.into()) {
             return refuse("kafka.partitions", &format!("it must be 1 to {}", QUEUES.end()));
+        }
+        config.kafka_rack = self.text("kafka.rack").map(str::to_owned);
+        if config.kafka_rack.as_ref().is_some_and(|rack| !protocol::kafka::is_rack(rack)) {
+            return refuse("kafka.rack", protocol::kafka::RACK_RULE);
         }
         let advertise = self.text("kafka.advertise").map(str::to_owned);
         let is_address =

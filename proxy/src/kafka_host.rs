@@ -33,6 +33,7 @@ pub(crate) fn server(
         body_bytes_max: config.gateway.body_bytes_max,
         advertised: config.listeners.iter().enumerate().filter_map(advertised).collect(),
         is_in_broker: false,
+        rack: config.kafka_rack.clone(),
         changes: proxy.changes.clone(),
     };
     let host = Arc::new(Host { subjects: proxy.subjects.clone(), tokens, process: proxy.clone() });

@@ -73,6 +73,20 @@ impl Store {
         Ok(first.map(|(_, unit)| unit.position))
     }
 
+    /// The offset of the first message at or after a log position, or the end of the queue. Reads the disk.
+    pub fn offset_at(&self, queue: QueueRef, position: u64) -> io::Result<i64> {
+        let mut low = self.first_offset(queue);
+        let mut high = self.max_offset(queue);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.position_from(queue, middle)? {
+                Some(found) if found < position => low = middle + 1,
+                _ => high = middle,
+            }
+        }
+        Ok(low)
+    }
+
     /// Returns the offset of the first queue entry at or after `from`, and up to `count`
     /// consecutive entries from there.
     pub fn units(&self, queue: QueueRef, from: i64, count: usize) -> io::Result<(i64, Vec<Unit>)> {

@@ -15,7 +15,8 @@
 //! # Invariant
 //!
 //! A group with members accepts a commit only from a member of its current generation, or
-//! from a transaction that names no member. An assignment is stored before a member receives it.
+//! from a transaction that names no member. After a change from the consumer protocol, each member
+//! has a generation of its own until the first rebalance. An assignment is stored before a member receives it.
 //!
 //! # After a crash
 //!
@@ -29,6 +30,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::consumer;
+use crate::heartbeats::Partitions;
 use crate::messages::{
     Blob, Description, Error, Join, MEMBERS_MAX, MemberDescription, Profile, Reply, Sender, State,
     encode,
@@ -76,6 +78,9 @@ struct Member {
     /// The digest of [`crate::Request::Withhold`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     withheld: Option<u64>,
+    /// It replaces the generation of the group; see [`Seat::generation`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    generation: Option<i32>,
     #[serde(skip)]
     last_seen_ms: i64,
     /// It has joined the rebalance that is being prepared.
@@ -84,6 +89,16 @@ struct Member {
     /// The stored size without the assignment.
     #[serde(skip)]
     bytes: usize,
+}
+
+/// A classic member as its group changes the protocol.
+pub(crate) struct Seat {
+    pub(crate) id: String,
+    pub(crate) profile: Profile,
+    /// The generation that the client sends.
+    pub(crate) generation: i32,
+    /// The partitions that the client may be reading.
+    pub(crate) partitions: Partitions,
 }
 
 fn stored_bytes(id: &str, profile: &Profile) -> usize {
@@ -109,6 +124,48 @@ impl Classic {
         if !matches!(self.state, State::Empty | State::Stable) {
             self.enter(State::PreparingRebalance, now_ms);
         }
+    }
+
+    /// A group of consumers that must all join again.
+    pub(crate) fn with_seats(name: &str, generation: i32, seats: Vec<Seat>, now_ms: i64) -> Self {
+        let member = |Seat { id, profile, generation, partitions }| {
+            let assignment = Blob(consumer::assignment(&partitions));
+            (id, Member { profile, assignment, generation: Some(generation), ..Member::default() })
+        };
+        let mut group = Self {
+            name: name.to_owned(),
+            generation,
+            protocol_type: consumer::PROTOCOL_TYPE.to_owned(),
+            members: seats.into_iter().map(member).collect(),
+            is_unsaved: true,
+            ..Self::default()
+        };
+
+        group.resume(now_ms);
+        group.rebalance(now_ms);
+        group
+    }
+
+    /// The members, unless the coordinator cannot assign their partitions. That holds for other
+    /// clients than consumers, and for assignors with their own data, as that of Kafka Streams.
+    pub(crate) fn seats(&self) -> Option<Vec<Seat>> {
+        let seat = |(id, Member { profile, assignment, generation, .. }): (&String, &Member)| {
+            consumer::subscription(&self.protocol_type, profile)?;
+            let is_plain = assignment.0.is_empty()
+                || consumer::is_divisible(&self.protocol_type, &self.protocol, &assignment.0);
+            is_plain.then(|| Seat {
+                id: id.clone(),
+                profile: profile.clone(),
+                generation: generation.unwrap_or(self.generation),
+                partitions: consumer::assigned(&assignment.0),
+            })
+        };
+        self.members.iter().map(seat).collect()
+    }
+
+    /// Checks the join of a member that the group does not have against its limits and members.
+    pub(crate) fn admit_new(&self, join: &Join, id: &str) -> Result<(), Error> {
+        self.admit(join, id, stored_bytes(id, &join.profile))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -397,7 +454,7 @@ impl Classic {
     ) -> Result<(), Error> {
         let generation = self.generation;
         let member = self.member(&sender.member, sender.instance.as_deref())?;
-        if sender.generation != generation {
+        if sender.generation != member.generation.unwrap_or(generation) {
             return Err(Error::IllegalGeneration);
         }
         member.last_seen_ms = now_ms;
@@ -450,6 +507,7 @@ impl Classic {
         self.leader = id.clone();
 
         self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.members.values_mut().for_each(|member| member.generation = None);
         self.enter(State::CompletingRebalance, now_ms);
     }
 

@@ -2,13 +2,15 @@
 //!
 //! At most one of the two state machines has members. An empty group takes the kind of the next
 //! client that joins, and keeps its notes. A change to or from a share group needs
-//! [`Request::Convert`], because both would use the same offsets.
+//! [`Request::Convert`], because both would use the same offsets. A group of consumers also changes
+//! between the two protocols while it has members.
 
 use std::mem::take;
 
 use serde::{Deserialize, Serialize};
 
 use crate::classic::Classic;
+use crate::heartbeats::Heartbeat;
 use crate::messages::{Description, Error, Kind, Note, Reply, Request, Sender};
 use crate::modern::Modern;
 use crate::notes::Notes;
@@ -29,6 +31,9 @@ pub struct Group {
     /// The driver sets it from the group's settings. Classic members choose their own.
     #[serde(skip)]
     pub timing: Timing,
+    /// The driver sets it if the cluster level allows members of both protocols.
+    #[serde(skip)]
+    pub mixes_protocols: bool,
     /// The driver must store the group and its unsaved parts in one atomic step before it sends a
     /// reply, and then calls [`Self::mark_saved`].
     #[serde(skip)]
@@ -96,6 +101,7 @@ impl Group {
     pub fn handle(&mut self, request: &Request, now_ms: i64) -> Result<Reply, Error> {
         let reply = self.answer(request, now_ms);
         self.is_new = false;
+        self.return_to_classic(now_ms);
         self.collect_changes();
         reply
     }
@@ -133,6 +139,7 @@ impl Group {
             }
             None => self.classic.tick(now_ms),
         }
+        self.return_to_classic(now_ms);
         self.collect_changes();
     }
 
@@ -158,13 +165,63 @@ impl Group {
     }
 
     fn answer(&mut self, request: &Request, now_ms: i64) -> Result<Reply, Error> {
+        let name = &self.classic.name;
+        let mixed = self.modern.as_mut().filter(|it| it.kind == Kind::Consumer && !it.is_empty());
+        match (request, mixed.filter(|_| self.mixes_protocols)) {
+            (Request::Join(join), Some(mixed)) => mixed.join(name, join, now_ms),
+            (Request::Sync { sender, .. }, Some(mixed)) => mixed.sync(name, sender, now_ms),
+            (Request::Heartbeat(sender), Some(mixed)) => {
+                mixed.classic_heartbeat(sender, None, now_ms)
+            }
+            (Request::HeartbeatWith(sender, found), Some(mixed)) => {
+                mixed.classic_heartbeat(sender, Some(found), now_ms)
+            }
+            (Request::Withhold { sender, digest }, Some(mixed)) => {
+                mixed.withhold(sender, *digest, now_ms)
+            }
+            (Request::Withheld(sender), Some(mixed)) => mixed.withheld(sender, now_ms),
+            (Request::Beat(Kind::Consumer, heartbeat), None)
+                if request.joins() && self.mixes_protocols && !self.classic.is_empty() =>
+            {
+                self.leave_classic(heartbeat, now_ms)
+            }
+            _ => self.answer_unmixed(request, now_ms),
+        }
+    }
+
+    /// Changes a classic group to the consumer protocol, if this heartbeat adds its sender.
+    fn leave_classic(&mut self, heartbeat: &Heartbeat, now_ms: i64) -> Result<Reply, Error> {
+        let modern = self.classic.seats().and_then(|seats| Modern::with_seats(seats, now_ms));
+        let mut modern = modern.ok_or(Error::OtherKind(Kind::Classic))?;
+        modern.timing = self.timing;
+
+        let reply = modern.heartbeat(heartbeat, now_ms)?;
+        if matches!(reply, Reply::Beat(_)) {
+            self.classic.evict(now_ms);
+            self.modern = Some(modern);
+        }
+        Ok(reply)
+    }
+
+    fn return_to_classic(&mut self, now_ms: i64) {
+        let Some(modern) = &self.modern else { return };
+        if let Some(classic) = modern.to_classic(&self.classic.name, now_ms) {
+            self.dropped_parts.extend(modern.part_keys());
+            self.classic = classic;
+            self.modern = None;
+        }
+    }
+
+    fn answer_unmixed(&mut self, request: &Request, now_ms: i64) -> Result<Reply, Error> {
         match request {
             Request::Join(join) => {
                 self.become_kind(Kind::Classic)?;
                 self.classic.join(join, now_ms)
             }
             Request::Sync { sender, assignments } => self.classic.sync(sender, assignments, now_ms),
-            Request::Heartbeat(sender) => self.classic.heartbeat(sender, now_ms),
+            Request::Heartbeat(sender) | Request::HeartbeatWith(sender, _) => {
+                self.classic.heartbeat(sender, now_ms)
+            }
             Request::Withhold { sender, digest } => self.classic.withhold(sender, *digest, now_ms),
             Request::Withheld(sender) => self.classic.withheld(sender, now_ms),
             Request::Beat(kind, heartbeat) => {

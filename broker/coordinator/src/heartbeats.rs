@@ -106,6 +106,9 @@ pub struct MemberState {
     /// Both are empty for a share member, which has all partitions of its topics.
     pub assigned: Partitions,
     pub target: Partitions,
+    /// The member uses the classic protocol.
+    #[serde(default)]
+    pub is_classic: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

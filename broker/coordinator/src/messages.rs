@@ -81,6 +81,8 @@ pub enum Request {
         sender: Sender,
         partitions: Partitions,
     },
+    /// Repeats a [`Self::Heartbeat`] with the answer to its [`Reply::Lookup`].
+    HeartbeatWith(Sender, Topics),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,6 +105,8 @@ pub struct Join {
     pub profile: Profile,
     /// The request repeats a join that had to wait in this generation.
     pub waited_in: Option<i32>,
+    /// The answer to a [`Reply::Lookup`], which only a group in the consumer protocol gives.
+    pub found: Option<Topics>,
 }
 
 /// The data with which a member joins.
@@ -156,7 +160,7 @@ pub enum Reply {
         digest: u64,
     },
     Beat(Beat),
-    /// The proxy must look up these topics, and repeat the heartbeat with them.
+    /// The proxy must look up these topics, and repeat the heartbeat or the join with them.
     Lookup(Lookup),
 }
 

@@ -3,7 +3,8 @@
 //!
 //! A change of the members, subscriptions or topics gives each member a new *target*. The member
 //! moves towards it with its own heartbeats, so nothing waits for the whole group. A share member
-//! has all partitions of its topics, and no target.
+//! has all partitions of its topics, and no target. A member can also use the classic protocol; see
+//! [`mixed`].
 //!
 //! # States
 //!
@@ -33,6 +34,9 @@
 mod assignors;
 mod keys;
 mod member;
+mod mixed;
+#[cfg(test)]
+mod mixed_simulation;
 #[cfg(test)]
 mod simulation;
 mod subscriptions;
@@ -48,7 +52,7 @@ use crate::heartbeats::{Assignor, Beat, Heartbeat, Lookup, Partitions, Subscribe
 use crate::messages::{Description, Error, Kind, MEMBERS_MAX, Note, Reply, Sender, State, encode};
 use crate::timing::Timing;
 use keys::Key;
-use member::Member;
+use member::{ClassicClient, Member};
 use subscriptions::Subscriptions;
 
 /// The interval of a member that waits for partitions.
@@ -109,7 +113,10 @@ impl Modern {
 
     pub(crate) fn heartbeat(&mut self, request: &Heartbeat, now_ms: i64) -> Result<Reply, Error> {
         let id = &request.member;
-        let old_id = self.identify(request)?;
+        if self.members.get(id).is_some_and(|member| member.classic.is_some()) {
+            return Err(Error::UnknownMember);
+        }
+        let old_id = self.identify(request, false)?;
         if request.epoch < Heartbeat::JOIN {
             self.depart(request, now_ms);
             return Ok(Reply::Beat(Beat { epoch: request.epoch, ..Beat::default() }));
@@ -124,15 +131,16 @@ impl Modern {
             Err(lookup) => return Ok(Reply::Lookup(lookup)),
         };
 
-        self.enter(request, old_id, subscription, now_ms);
+        self.enter(request, old_id, subscription, None, now_ms);
         self.assign_if_due(now_ms);
         Ok(Reply::Beat(self.reconcile(request, now_ms)))
     }
 
     pub(crate) fn admit_commit(&self, sender: &Sender, notes: &[&Note]) -> Result<(), Error> {
         let member = self.consumer(sender)?;
+        let stale = member.classic.as_ref().map_or(Error::StaleEpoch, |_| Error::IllegalGeneration);
         if member.is_away() || !(1..=member.epoch).contains(&sender.generation) {
-            return Err(Error::StaleEpoch);
+            return Err(stale);
         }
         if sender.generation == member.epoch {
             return Ok(());
@@ -147,7 +155,7 @@ impl Modern {
                 names.get(&note.topic).and_then(|name| member.owns_since(name, note.partition));
             since.is_some_and(|since| since <= sender.generation)
         };
-        if notes.iter().all(was_owned) { Ok(()) } else { Err(Error::StaleEpoch) }
+        if notes.iter().all(was_owned) { Ok(()) } else { Err(stale) }
     }
 
     pub(crate) fn admit_fetch(&self, sender: &Sender) -> Result<(), Error> {
@@ -268,7 +276,7 @@ impl Modern {
 
     /// The id under which the sender is a member so far. It is `None` for a new member, and differs
     /// from the sender's id for a static member that has restarted.
-    fn identify(&self, request: &Heartbeat) -> Result<Option<String>, Error> {
+    fn identify(&self, request: &Heartbeat, is_classic: bool) -> Result<Option<String>, Error> {
         let Heartbeat { member: id, instance, .. } = request;
         if let Some(member) = self.members.get(id) {
             let is_same = instance.is_none() || member.instance == *instance;
@@ -277,8 +285,10 @@ impl Modern {
 
         let mut candidates = self.members.iter().take_while(|_| instance.is_some());
         let holder = candidates.find(|(_, member)| member.instance == *instance);
+        // A static member of the classic protocol does not say that it leaves.
+        let yields = |member: &Member| member.is_away() || member.classic.is_some() || is_classic;
         match (holder, request.epoch == Heartbeat::JOIN) {
-            (Some((old_id, member)), true) if member.is_away() => Ok(Some(old_id.clone())),
+            (Some((old_id, member)), true) if yields(member) => Ok(Some(old_id.clone())),
             (Some(_), true) => Err(Error::UnreleasedInstance),
             (Some(_), false) => Err(Error::FencedInstance),
             (None, true) if self.members.len() >= MEMBERS_MAX => Err(Error::GroupTooLarge),
@@ -337,17 +347,20 @@ impl Modern {
         request: &Heartbeat,
         old_id: Option<String>,
         subscription: u32,
+        classic: Option<ClassicClient>,
         now_ms: i64,
     ) {
         let id = &request.member;
         if old_id.as_ref() != Some(id) {
-            let old = old_id.as_ref().and_then(|old_id| self.members.remove(old_id));
+            let mut old = old_id.as_ref().and_then(|old_id| self.members.remove(old_id));
+            old.iter_mut().for_each(|old| old.go_away(&mut self.taken, now_ms));
             self.unsaved.extend(old_id.map(Key::Member));
             self.is_stale |= old.is_none();
             self.members.insert(id.clone(), old.unwrap_or_else(|| Member::new(subscription)));
         }
         let member = self.members.get_mut(id).expect("the member was found or added");
 
+        member.classic = classic;
         let assignor = member.assignor;
         let mut has_changed = member.update(request, now_ms);
         if member.subscription != subscription || member.assignor != assignor {
@@ -411,6 +424,12 @@ impl Modern {
     fn assign(&mut self, now_ms: i64) {
         let used = self.members.values().map(|member| member.subscription).collect();
         self.subscriptions.retain(&used, &mut self.unsaved);
+
+        for (id, member) in &mut self.members {
+            if member.learn_ids(&self.subscriptions.topics) {
+                self.unsaved.insert(Key::Member(id.clone()));
+            }
+        }
 
         let mut work = self.members.len();
         if self.kind == Kind::Consumer {

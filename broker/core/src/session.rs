@@ -12,6 +12,7 @@ use protocol::header::dead_letter::RejectMessage;
 use protocol::header::group::ForgetTopic;
 use protocol::header::send::Send;
 use protocol::header::topic::PurgeTopic;
+use protocol::read_queues::REPLICA_FIELD;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use remoting::audit;
@@ -407,6 +408,7 @@ impl Session {
 
         if self.broker.follows
             && let Some(row) = row
+            && !(row.code == RequestCode::ReadQueues && request.fields.get(REPLICA_FIELD).is_some())
         {
             let slaves_are_read = self.broker.config.load().replicas.may_be_read();
             let forwards = row.all_members || forward::is_due(&self.broker);

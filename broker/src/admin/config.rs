@@ -1,6 +1,7 @@
 //! The broker's settings, read and changed while it runs.
 
 use std::fmt::Display;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_core::access::permit::{sight, takes_super};
@@ -15,7 +16,8 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::stats::{
     AS_KAFKA_NODE, CONFIRMING_REPLICAS, GetBrokerConfigReply, IN_GROUP_LOG, IN_SYNC_REPLICAS,
-    IN_SYNC_SLAVES, KAFKA_ADDRESS, REPLICAS, WITH_REPLICAS,
+    IN_SYNC_SLAVES, KAFKA_ADDRESS, KAFKA_RACK, MASTER_EPOCH, MAY_BE_UNCLEAN, REPLICAS,
+    WITH_REPLICAS,
 };
 use protocol::java_properties;
 use protocol::json::{self, Dialect};
@@ -41,7 +43,10 @@ pub fn get(context: &Context<'_>) -> Outcome {
         if let Some(address) = config.kafka_address() {
             reply.fields = reply.fields.with(KAFKA_ADDRESS, address);
         }
-        return Ok(with_replicas(context, reply));
+        if let Some(rack) = &config.kafka.rack {
+            reply.fields = reply.fields.with(KAFKA_RACK, rack);
+        }
+        return Ok(with_epoch(context, with_replicas(context, reply)));
     }
     if !context.request.body.is_empty() {
         let mut changes = java_properties::read(&String::from_utf8_lossy(&context.request.body));
@@ -76,6 +81,20 @@ fn with_replicas(context: &Context<'_>, mut reply: Command<'static>) -> Command<
             .with(CONFIRMING_REPLICAS, leader.confirming_replicas().to_string())
             .with(IN_SYNC_REPLICAS, (1 + slaves.len()).to_string())
             .with(IN_SYNC_SLAVES, slaves.join(","));
+    }
+    reply
+}
+
+/// Adds what the leader epochs of Kafka's topics follow.
+fn with_epoch(context: &Context<'_>, mut reply: Command<'static>) -> Command<'static> {
+    if context.broker.store.level().allows(Feature::LeaderEpochs)
+        && let Some(leader) = context.broker.leader.get()
+        && let Some(epoch) = leader.last_epoch()
+    {
+        reply.fields = reply.fields.with(MASTER_EPOCH, epoch.to_string());
+        if leader.may_be_unclean.load(Ordering::Relaxed) {
+            reply.fields = reply.fields.with(MAY_BE_UNCLEAN, "true");
+        }
     }
     reply
 }

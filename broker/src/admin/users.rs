@@ -1,8 +1,8 @@
 //! Admin requests for users and ACLs (codes 3001 to 3010). Secrets are accepted but never returned.
 
 use auth::{
-    Access, Acl, AclUpdate, Amendment, NAME_BYTES_MAX, PolicyType, Principal, SECRET_BYTES, Secret,
-    User, UserInfo, UserStatus, UserType, is_sealed,
+    ALL_USERS, Access, Acl, AclUpdate, Amendment, NAME_BYTES_MAX, PolicyType, Principal,
+    SECRET_BYTES, Secret, User, UserInfo, UserStatus, UserType, is_sealed,
 };
 use broker_core::access::permit::{sight, takes_super};
 use broker_core::answer::{Context, Outcome};
@@ -46,6 +46,10 @@ fn body(value: &impl Serialize) -> Outcome {
 fn named(context: &Context<'_>, name: Option<String>) -> Result<String, Refusal> {
     let name = name.unwrap_or_default();
     if context.broker.state.users.kind(&name).is_some() {
+        return Ok(name);
+    }
+    if name == ALL_USERS {
+        context.broker.store.level().require(Feature::AclsForAllUsers).map_err(invalid)?;
         return Ok(name);
     }
     let allowed = |letter: char| letter.is_ascii_alphanumeric() || "_-.@".contains(letter);

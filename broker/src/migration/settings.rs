@@ -9,7 +9,7 @@ use protocol::reply::Refusal;
 /// Refuses the changes at run time that the cluster level does not allow.
 pub(crate) fn check(level: Level, changes: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let is_new = |(key, value): &(&String, &String)| match key.as_str() {
-        "readerIdleTimeoutMs" | "skipDamagedData" => true,
+        "readerIdleTimeoutMs" | "skipDamagedData" | "kafkaRack" => true,
         "kafkaListenerEnable" | "kafkaAdvertisedAddress" | "kafkaDefaultPartitions" => true,
         "flushDiskType" => value.trim() == "AUTO",
         _ => false,

@@ -105,6 +105,7 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
                 consumer: None,
                 client: None,
                 takes_batches: false,
+                master_epoch: None,
             }
             .command();
         }

@@ -1,5 +1,6 @@
 //! Creates static topics, and moves their queues between broker groups without changing the order of messages.
 
+mod balance;
 pub(crate) mod import;
 pub mod layout;
 pub mod mappings;

@@ -61,6 +61,7 @@ from support import (
 )
 
 PAGE = "migrate/kafka.md"
+HEARTBEATS = "shop.device-heartbeats"
 OLD_REGISTRY, PROGRAM = sys.argv[3:5]
 # The guide's bound on the records that a group without lag repeats.
 REPEATED_MS_MAX = 10_000
@@ -141,6 +142,7 @@ def fill_kafka(admin: AdminClient) -> None:
         NewTopic(PRICES, 2, config={"cleanup.policy": "compact"}),
         NewTopic(LEDGER, 1),
         NewTopic("_schemas", 1),
+        NewTopic(HEARTBEATS, 1),
     ]
     for outcome in [*admin.create_topics(topics).values(), *admin.create_acls(ACLS).values()]:
         outcome.result()
@@ -272,6 +274,17 @@ def check_schemas() -> None:
     assert_equal(decoded, Counter(order.value[4] for order in orders if order.value))
 
 
+def compare_sides() -> None:
+    rows = [line.split(" | ") for line in run("python3 compare.py").splitlines()]
+    facts = {name: (old, new) for name, old, new in rows}
+    assert_equal(facts["default offsets.retention.minutes"], ("10080", "10080"))
+    assert_equal(facts[f"partition {PRICES}:0"], ("first 0, count 2", "first 0, count 2"))
+    assert_equal(facts[f"group billing in {ORDERS}:0"][1], "lag 0")
+
+    missing = [name for name, (_, new) in facts.items() if new == "MISSING"]
+    assert_equal(missing, [f"partition {HEARTBEATS}:0"])
+
+
 def go_back(moved_at: datetime, count_before: int) -> None:
     definition = for_test(examples(PAGE, "yaml")[0])
     (FOLDER / "back.yaml").write_text(re.sub(r"\d{4}-[\d:T-]+Z", moved_at.isoformat(), definition))
@@ -292,6 +305,7 @@ def save_files() -> None:
     security = re.findall(r"^(?:security|sasl)\..*\n", settings, re.MULTILINE)
     (FOLDER / "mover.properties").write_text("".join(security))
     (FOLDER / "acls.py").write_text(for_test(examples(PAGE, "python")[0]))
+    (FOLDER / "compare.py").write_text(for_test(examples(PAGE, "python")[1]))
 
 
 def main() -> None:
@@ -345,6 +359,7 @@ def main() -> None:
     assert_equal(moved_audit.records, later)
     check_repeats(billing.records, moved_billing.records)
     check_schemas()
+    compare_sides()
 
     log = mirror_maker.log()
     assert not re.search("Could not (create|sync)", log), log

@@ -78,8 +78,44 @@ fn a_topic_whose_description_is_denied_cannot_be_deleted() {
 
     wait_until("the permission", || ann.delete("other").is_ok());
     assert_eq!(ann.delete("hidden"), Err(TopicAuthorizationFailed));
-    let of_certificate = root.create_acls(&["CN=ann Allow All Topic:*"]).remove(0);
-    assert_refused(of_certificate, InvalidRequest, "common name");
+}
+
+#[test]
+fn the_acls_for_all_users_apply_to_each() {
+    let (site, mut root, _) = start();
+    for topic in ["open", "closed"] {
+        retry(|| root.create(topic, 1, &[]));
+    }
+    let acls = ["* Allow Write Topic:*", "* Deny Write Topic:closed", "ann Allow All Topic:closed"];
+    root.grant(&acls);
+    assert_eq!(root.acls(EVERYTHING).unwrap(), set(&acls));
+
+    site.shell.ok("user create later", "secret");
+    let mut users = ["ann", "later"].map(|user| sign_in(site.shell.proxy, user));
+    for user in &mut users {
+        retry(|| user.produce("open", 0, plain(&[record(1)])));
+        assert_eq!(user.produce("closed", 0, plain(&[record(1)])), Err(TopicAuthorizationFailed));
+    }
+    site.shell.ok("user password * ", "secret");
+    assert_eq!(site.client().log_in("*", "secret"), Err(SaslAuthenticationFailed));
+
+    root.delete_acls("* _ _ _:_ _").unwrap();
+    assert_eq!(users[1].produce("open", 0, plain(&[record(1)])), Err(TopicAuthorizationFailed));
+}
+
+#[test]
+fn the_subject_of_a_certificate_stands_for_the_user_with_its_common_name() {
+    let (site, mut root, _) = start();
+    let acls = ["O=example,CN=ann Allow Write Topic:a", "CN=shop Allow Read Topic:a"];
+    root.grant(&acls);
+
+    let stored = set(&["ann Allow Write Topic:a", "shop Allow Read Topic:a"]);
+    assert_eq!(root.acls(EVERYTHING).unwrap(), stored);
+    assert_eq!(root.acls("CN=shop _ _ _:_ _").unwrap(), set(&acls[1..]));
+    assert_eq!(site.client().log_in("shop", ""), Err(SaslAuthenticationFailed));
+
+    root.delete_acls("O=example,CN=ann _ _ _:_ _").unwrap();
+    assert_eq!(root.acls(EVERYTHING).unwrap(), set(&["shop Allow Read Topic:a"]));
 }
 
 #[test]
@@ -189,7 +225,7 @@ fn an_acl_that_would_decide_differently_is_refused_and_the_others_are_stored() {
     let long_prefix = format!("ann Deny Read Topic:{}*", "a".repeat(111));
     let long_name = format!("ann Deny Read Group:{}", "a".repeat(1025));
     let cases = [
-        ("* Allow Read Topic:a", "for each user"),
+        ("CN=a,CN=b Allow Read Topic:a", "one common name"),
         ("Group:team Allow Read Topic:a", "User:NAME"),
         ("bob Allow Read Topic:a", "ferromq user create"),
         ("ann Allow Read Topic:a example.com", "IP address"),

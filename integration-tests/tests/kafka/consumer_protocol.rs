@@ -316,7 +316,7 @@ fn a_transaction_commits_only_the_offsets_of_a_partition_s_owner() {
 }
 
 #[test]
-fn a_group_takes_another_type_only_while_it_is_empty_and_keeps_its_offsets() {
+fn a_group_changes_its_protocol_with_its_offsets_and_becomes_a_share_group_only_without() {
     let site = Site::standalone(&[]);
     let client = &mut site.client();
     retry(|| client.create("a.t", 2, &[]));
@@ -324,15 +324,14 @@ fn a_group_takes_another_type_only_while_it_is_empty_and_keeps_its_offsets() {
     retry(|| client.commit(&classic, "a.t", 0, 4));
 
     let mut consumer = Consumer::new("m", &["a.t"]);
-    let refused = client.call(1, &consumer.request);
-    assert_eq!(answer(refused.error_code, ()), Err(E::GroupIdNotFound));
-    assert!(refused.error_message.unwrap().contains("type `classic`; stop its members first"));
     assert_eq!(client.describe_consumers().map(drop), Err(E::GroupIdNotFound));
+    consumer.wait_for(client, &["a.t:1"]);
+    assert!(client.describe_consumers().is_ok());
+    retry(|| client.commit(&classic, "a.t", 0, 4));
 
     client.leave(&classic).unwrap();
     consumer.wait_for(client, &["a.t:0", "a.t:1"]);
     assert_eq!(client.committed(None).unwrap(), "4note");
-    assert_eq!(client.join(""), Err(E::InconsistentGroupProtocol));
     assert_eq!(client.share_beat("s", 0).map(drop), Err(E::GroupIdNotFound));
 
     // A share consumer would take the records that wait for the stopped group.

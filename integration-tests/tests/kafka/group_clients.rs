@@ -13,7 +13,8 @@ use crate::setup::Site;
 use crate::under_faults::{GROUPS, progress};
 
 const CONSUMER: &str = "consumer_groups.py";
-const CONSUMER_CHECKS: &str = "uniform ranges static patterns growth transactions";
+const CONSUMER_CHECKS: &str =
+    "uniform ranges static patterns growth transactions eager cooperative";
 const SHARE: &str = "share_groups.py";
 const SHARE_CHECKS: &str = "outcomes limit expiry renewal latest killed crowd";
 

@@ -228,23 +228,3 @@ fn kafkas_requests_change_the_rate_of_a_user_and_keep_its_other_limits() {
     assert_eq!(alter(own, shop, RATE, Some(1e9)), Err(ClusterAuthorizationFailed));
     assert_eq!(described(own, "user", 2, None), Err(ClusterAuthorizationFailed));
 }
-
-#[test]
-fn every_user_has_scram_credentials() {
-    let site = secured(&[]);
-    site.shell.ok("user create shop", "secret");
-    let list = |caller: &str, names: &[&str]| {
-        let user = describe_user_scram_credentials_request::UserName::default();
-        let users = names.iter().map(|name| user.clone().with_name(text(name))).collect();
-        let request = DescribeUserScramCredentialsRequest::default().with_users(Some(users));
-        let response = signed_in(&site, caller).call(0, &request);
-        let results = response.results.iter().map(|result| {
-            answer(result.error_code, format!("{} {}", result.user, result.credential_infos.len()))
-        });
-        answer(response.error_code, Vec::from_iter(results))
-    };
-
-    assert_eq!(list("root", &[]).unwrap(), [Ok("root 2".to_owned()), Ok("shop 2".to_owned())]);
-    assert_eq!(list("root", &["absent"]).unwrap(), [Err(ResourceNotFound)]);
-    assert_eq!(list("shop", &[]), Err(ClusterAuthorizationFailed));
-}

@@ -17,7 +17,8 @@ const KAFKA_3_9: &str = "Produce 11 Fetch 17 ListOffsets 9 Metadata 12 FindCoord
     AddPartitionsToTxn 5 AddOffsetsToTxn 4 TxnOffsetCommit 4 EndTxn 4 ListTransactions 1 DescribeTransactions 0 \
     DescribeProducers 0 DescribeConfigs 4 AlterConfigs 2 SaslAuthenticate 2 CreatePartitions 3 \
     IncrementalAlterConfigs 1 DescribeAcls 3 CreateAcls 3 DeleteAcls 3 DescribeCluster 1 DescribeLogDirs 4 \
-    DescribeClientQuotas 1 AlterClientQuotas 1 DescribeUserScramCredentials 0";
+    DescribeClientQuotas 1 AlterClientQuotas 1 DescribeUserScramCredentials 0 AlterUserScramCredentials 0 \
+    OffsetForLeaderEpoch 4";
 
 /// The requests that follow Kafka 4 instead, with their lowest and highest versions.
 const KAFKA_4: [(&str, i16, i16); 10] = [

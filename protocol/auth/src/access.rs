@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::credentials::Credentials;
 use crate::need::{Action, Named};
 use crate::permissions::{self, CompiledEntries, Denied, Permissions};
-use crate::policy::Acl;
+use crate::policy::{Acl, Entry};
 use crate::principal::{Principal, Rank};
 use crate::role::{self, Role};
 use crate::roles::{CompiledRole, Roles};
@@ -15,7 +15,7 @@ use crate::secret::Secret;
 use crate::sessions::{EndedSessions, Session};
 use crate::signature::{Claim, Wrong};
 use crate::temporary::{self, Grant, Marks};
-use crate::user::{User, UserStatus, UserType};
+use crate::user::{ALL_USERS, User, UserStatus, UserType};
 
 /// Who there is, and what they may do.
 #[derive(Debug, Default)]
@@ -23,6 +23,8 @@ pub struct Access {
     users: BTreeMap<Arc<str>, User>,
     /// By user.
     acls: BTreeMap<String, CompiledAcl>,
+    /// The entries of [`ALL_USERS`] that have Kafka's operations.
+    for_all: Option<CompiledEntries>,
     /// What processes of this cluster sign with. They need no user.
     members: Option<Credentials>,
     roles: Roles,
@@ -143,7 +145,7 @@ impl Access {
         let (name, user) = self.users.get_key_value(name)?;
         let is_super = user.kind == UserType::Super || self.has_admin_role(name);
         let rank = if is_super { Rank::Super } else { Rank::Normal };
-        (user.status == UserStatus::Enable && user.secrets().any(fits))
+        (user.status == UserStatus::Enable && **name != *ALL_USERS && user.secrets().any(fits))
             .then(|| Principal::new(name.clone(), rank))
     }
 
@@ -160,7 +162,8 @@ impl Access {
         }
         let own = self.acls.get(principal.name()).map_or(&[][..], |own| &own.entries);
         let roles = self.roles.of(principal.name(), principal.grant.as_deref());
-        let entries = own.iter().chain(roles.flat_map(|role| role.entries.iter()));
+        let shared = roles.map(|role| &role.entries).chain(&self.for_all);
+        let entries = own.iter().chain(shared.flat_map(|entries| entries.iter()));
         permissions::authorize(&entries, principal, named, any, source)
     }
 
@@ -215,11 +218,11 @@ impl Access {
         }
     }
 
-    /// All entries that decide for a principal: its own, and those of its roles.
+    /// All entries that decide for a principal: its own, those of its roles, and those for all users.
     pub fn permissions(&self, principal: &Principal) -> Permissions {
         let own = self.acls.get(principal.name()).map(|own| &own.entries);
         let shared = self.distinct_roles(principal).into_values().map(|role| &role.entries);
-        Permissions(own.into_iter().chain(shared).cloned().collect())
+        Permissions(own.into_iter().chain(shared).chain(&self.for_all).cloned().collect())
     }
 
     pub fn role_names(&self, principal: &Principal) -> Vec<String> {
@@ -318,7 +321,7 @@ impl Access {
     /// A user goes with all that was allowed to them.
     pub fn remove_user(&mut self, name: &str) {
         self.users.remove(name);
-        self.acls.remove(name);
+        self.put_acl(name, Acl::default());
         self.roles.remove_user(name);
     }
 
@@ -333,6 +336,12 @@ impl Access {
 
     /// Without policies there is none.
     pub fn put_acl(&mut self, user: &str, acl: Acl) {
+        if user == ALL_USERS {
+            let mut policies = acl.policies.clone();
+            policies.iter_mut().for_each(|policy| policy.entries.retain(Entry::is_of_kafka));
+            self.for_all = (!policies.is_empty()).then(|| permissions::compile(&policies));
+        }
+
         if acl.policies.is_empty() {
             self.acls.remove(user);
         } else {

@@ -47,7 +47,7 @@ pub use sight::Sight;
 pub use signature::{Claim, Wrong};
 pub use spelling::stored_name;
 pub use user::{
-    FIRST_USER, NAME_BYTES_MAX, SECRET_BYTES, User, UserInfo, UserStatus, UserType,
+    ALL_USERS, FIRST_USER, NAME_BYTES_MAX, SECRET_BYTES, User, UserInfo, UserStatus, UserType,
     last_administrator,
 };
 pub use whitelist::Whitelist;

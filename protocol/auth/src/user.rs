@@ -7,6 +7,8 @@ use crate::secret::Secret;
 
 /// The name of the first user, unless the configuration has another one.
 pub const FIRST_USER: &str = "admin";
+/// The user whose ACLs of Kafka apply to all users, as `User:*` does in Kafka. Nobody can sign in as this user.
+pub const ALL_USERS: &str = "*";
 /// Bytes of a name.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Bytes of a password.

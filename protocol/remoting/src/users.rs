@@ -7,7 +7,9 @@ use std::time::Duration;
 use auth::role::Role;
 use auth::sessions::{EndedSessions, SessionsQuery};
 use auth::temporary::{PERSON_PREFIX, is_of_person};
-use auth::{Access, Acl, Credentials, NAME_BYTES_MAX, User, UserInfo, UserStatus, UserType};
+use auth::{
+    ALL_USERS, Access, Acl, Credentials, NAME_BYTES_MAX, User, UserInfo, UserStatus, UserType,
+};
 use futures_util::future::BoxFuture;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -94,7 +96,10 @@ impl Users {
         for address in brokers.iter().take(ASKED_MAX) {
             match self.ask_one(name, address).await {
                 Ok(Some(mut access)) => {
-                    access.ended_sessions = self.ask_ended(name, address).await?;
+                    if let Some(ended) = self.ask_ended(name, address).await? {
+                        access.ended_sessions = ended;
+                        access.put_acl(ALL_USERS, self.ask_acl_for_all(address).await?);
+                    }
                     return Ok(access);
                 }
                 Ok(None) => {}
@@ -106,16 +111,27 @@ impl Users {
         failure.map_or(Ok(nobody), Err)
     }
 
-    async fn ask_ended(&self, name: &str, address: &str) -> Result<EndedSessions, Failed> {
+    async fn ask_acl_for_all(&self, address: &str) -> Result<Acl, Failed> {
+        match self.ask_acl(ALL_USERS, address).await {
+            Err(failed) if failed.has_code(ReplyCode::UserNotExist) => Ok(Acl::default()),
+            acl => acl,
+        }
+    }
+
+    async fn ask_acl(&self, name: &str, address: &str) -> Result<Acl, Failed> {
+        let request = GetAcl { subject: Some(format!("User:{name}")) };
+        let (_, reply) = self.pool.ask(address, &request, Vec::new(), ANSWER_TIMEOUT).await?;
+        if reply.body.is_empty() { Ok(Acl::default()) } else { read(&reply.body) }
+    }
+
+    /// Returns `None` for a broker of RocketMQ, which has neither this table nor ACLs for all users.
+    async fn ask_ended(&self, name: &str, address: &str) -> Result<Option<EndedSessions>, Failed> {
         let query = SessionsQuery { name: Some(name.to_owned()), digest: None };
         let query = json::write(&query, Dialect::Standard);
         let code = RequestCode::GetEndedSessions;
         match self.pool.ask_plain(address, code, query, ANSWER_TIMEOUT).await {
-            // RocketMQ's brokers do not have this table.
-            Err(failed) if failed.has_code(ReplyCode::RequestCodeNotSupported) => {
-                Ok(EndedSessions::default())
-            }
-            reply => read(&reply?.body),
+            Err(failed) if failed.has_code(ReplyCode::RequestCodeNotSupported) => Ok(None),
+            reply => read(&reply?.body).map(Some),
         }
     }
 
@@ -161,11 +177,7 @@ impl Users {
             status: UserStatus::named(&named(&info.user_status)).unwrap_or(UserStatus::Disable),
         });
         info.roles.into_iter().for_each(|role| access.put_role(role));
-        let acl = GetAcl { subject: Some(format!("User:{name}")) };
-        let (_, reply) = self.pool.ask(address, &acl, Vec::new(), ANSWER_TIMEOUT).await?;
-        if !reply.body.is_empty() {
-            access.put_acl(name, read::<Acl>(&reply.body)?);
-        }
+        access.put_acl(name, self.ask_acl(name, address).await?);
         Ok(Some(access))
     }
 }

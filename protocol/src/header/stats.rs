@@ -31,6 +31,12 @@ pub const IN_SYNC_REPLICAS: &str = "inSyncReplicas";
 pub const AS_KAFKA_NODE: &str = "asKafkaNode";
 /// The address at which Kafka clients reach the broker. It is absent if the broker does not serve them.
 pub const KAFKA_ADDRESS: &str = "kafkaAddress";
+/// The broker's `kafkaRack`, if it has one.
+pub const KAFKA_RACK: &str = "kafkaRack";
+/// The epoch of a master's log, if it has one.
+pub const MASTER_EPOCH: &str = "masterEpoch";
+/// This field is present if a failover of the master's group can lose messages that consumers have read.
+pub const MAY_BE_UNCLEAN: &str = "mayBeUnclean";
 /// The reply to UPDATE_BROKER_CONFIG has this field if the group's log has the change, so that every replica gets it.
 pub const IN_GROUP_LOG: &str = "inGroupLog";
 

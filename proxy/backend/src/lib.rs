@@ -320,9 +320,23 @@ impl Backend {
         }
 
         let reply = self.poll(broker, request.command(), timeout).await?;
-        let body = bytes::Bytes::from(remoting::pool::successful(reply)?.body.into_owned());
-        let results = QueueResult::decode_all(&body, request.queues.len());
-        results.ok_or_else(|| Failed::Unreadable("it lacks queues".to_owned()))
+        queue_results(reply, &request)
+    }
+
+    /// Like [`Self::read_queues`], from the log of the slave at this address.
+    pub async fn read_queues_at(
+        &self,
+        address: &str,
+        request: &ReadQueues,
+        timeout: Duration,
+    ) -> Result<Vec<QueueResult>, Failed> {
+        let Self::Cluster(cluster) = self else {
+            return Err(Failed::Unreadable("a single broker has no slave".to_owned()));
+        };
+        let mut command = request.command();
+        command.fields = command.fields.with(protocol::read_queues::REPLICA_FIELD, "true");
+        let reply = cluster.poll_at(address, command, timeout).await?;
+        queue_results(reply.ok_or_else(calls::too_many_polls)?, request)
     }
 
     /// Returns the master's newest message of a key in a compacted topic, or `None` if the key is
@@ -627,4 +641,13 @@ impl Backend {
             Self::Local(local) => Ok(local.brokers()),
         }
     }
+}
+
+fn queue_results(
+    reply: Command<'static>,
+    request: &ReadQueues,
+) -> Result<Vec<QueueResult>, Failed> {
+    let body = bytes::Bytes::from(remoting::pool::successful(reply)?.body.into_owned());
+    let results = QueueResult::decode_all(&body, request.queues.len());
+    results.ok_or_else(|| Failed::Unreadable("it lacks queues".to_owned()))
 }

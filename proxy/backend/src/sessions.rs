@@ -20,9 +20,7 @@ impl Backend {
         let requests = brokers.iter().map(|broker| Box::pin(self.command(broker, request.clone())));
         let answers = join_all(Vec::from_iter(requests)).await;
 
-        if let Self::Cluster(cluster) = self {
-            cluster.doubt_user(name);
-        }
+        self.doubt_user(name);
         // RocketMQ's brokers cannot store the entry, so there a session lasts until it expires.
         let is_settled = |answer: &Result<Command<'static>, Failed>| {
             answer.as_ref().err().is_none_or(|it| it.has_code(ReplyCode::RequestCodeNotSupported))
@@ -32,5 +30,12 @@ impl Backend {
         }
         let no_master = || refused(ReplyCode::ServiceNotAvailable, "no broker group has a master");
         Err(answers.into_iter().find_map(Result::err).unwrap_or_else(no_master))
+    }
+
+    /// Makes the next lookup of a user ask a broker.
+    pub fn doubt_user(&self, name: &str) {
+        if let Self::Cluster(cluster) = self {
+            cluster.doubt_user(name);
+        }
     }
 }

@@ -30,6 +30,7 @@ use kafka_protocol::messages::{CreateAclsResponse, DeleteAclsResponse, DescribeA
 use kafka_wire::Reader;
 
 use crate::context::{ALTER, Context};
+use crate::scram_users;
 use binding::{ALLOW, Binding, Filter, invalid};
 use masters::{Policies, Replica};
 use view::{Origin, Rule};
@@ -101,7 +102,7 @@ pub(crate) async fn describe(context: &Context, filter: Filter) -> DescribeAclsR
     for same in bindings.chunk_by(|one, other| one.resource == other.resource) {
         let acls = same.iter().map(|binding| {
             AclDescription::default()
-                .with_principal(text(&binding.principal))
+                .with_principal(text(filter.principal_of(binding)))
                 .with_host(text(&binding.host))
                 .with_operation(binding.operation)
                 .with_permission_type(binding.permission)
@@ -147,7 +148,7 @@ pub(crate) async fn create(
     Creations(bindings): Creations,
 ) -> CreateAclsResponse {
     let outcomes = match permit_change(context, "CreateAcls", bindings.len(), CREATIONS_MAX).await {
-        Ok(()) => Box::pin(add(context, &bindings)).await,
+        Ok(()) => Box::pin(add(context, bindings)).await,
         Err(refusal) => vec![Err(refusal); bindings.len()],
     };
 
@@ -158,14 +159,36 @@ pub(crate) async fn create(
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-async fn add(context: &Context, bindings: &[Binding]) -> Vec<Outcome> {
-    let principals = bindings.iter().map(|binding| Some(binding.principal.as_str())).collect();
-    let policies = Policies::read_for_change(&context.server, principals).await;
+async fn add(context: &Context, mut bindings: Vec<Binding>) -> Vec<Outcome> {
+    // These principals need no password, so Kafka's tools do not create their users.
+    let mut implied = BTreeSet::new();
+    for binding in &mut bindings {
+        let renamed = binding::of_certificate(&binding.principal);
+        let is_renamed = renamed.map(|principal| binding.principal = principal).is_some();
+        let user = entry::of(binding).and_then(|_| entry::user(binding)).ok();
+        implied
+            .extend(user.filter(|user| is_renamed || *user == auth::ALL_USERS).map(str::to_owned));
+    }
+    let bindings = &bindings;
+
+    let principals = BTreeSet::from_iter(bindings.iter().map(|it| Some(it.principal.as_str())));
+    let mut policies = Policies::read_for_change(&context.server, principals.clone()).await;
+    implied.retain(|user| policies.as_ref().is_ok_and(|known| !known.users.contains_key(user)));
+    let mut failures = BTreeMap::new();
+    for user in &implied {
+        // After a concurrent creation, the next read finds the user.
+        if let Err(refusal) = Box::pin(scram_users::create_without_password(context, user)).await {
+            failures.insert(user.as_str(), invalid(refusal.message));
+        }
+    }
+    if !implied.is_empty() {
+        policies = Policies::read_for_change(&context.server, principals).await;
+    }
 
     let mut outcomes = vec![Ok(()); bindings.len()];
     let mut by_user = BTreeMap::<&str, Addition<'_>>::new();
     for (index, binding) in bindings.iter().enumerate() {
-        match accept(binding, &policies) {
+        match accept(binding, &policies, &failures) {
             Ok(Accepted { user, replicas, entry }) => {
                 let empty = Addition { replicas, indexes: Vec::new(), entries: Vec::new() };
                 let addition = by_user.entry(user).or_insert(empty);
@@ -208,14 +231,15 @@ struct Addition<'a> {
 fn accept<'a>(
     binding: &'a Binding,
     policies: &'a Result<Policies, Refusal>,
+    failed_creations: &BTreeMap<&str, Refusal>,
 ) -> Result<Accepted<'a>, Refusal> {
     let user = entry::user(binding)?;
     let entry = entry::of(binding)?;
     let replicas = policies.as_ref().map_err(Refusal::clone)?.users.get(user).ok_or_else(|| {
-        invalid(format!(
+        failed_creations.get(user).cloned().unwrap_or_else(|| invalid(format!(
             "the user `{user}` does not exist, and an ACL is stored with its user; create it first \
-             with `ferromq user create`"
-        ))
+             with `ferromq user create`, or give it a SCRAM credential"
+        )))
     })?;
 
     if let Some(denial) = replicas.iter().find_map(|replica| replica.view.cancelling(binding)) {
@@ -246,7 +270,7 @@ pub(crate) async fn delete(context: &Context, Deletions(filters): Deletions) -> 
 
         for (binding, outcome) in outcomes.into_iter().flatten() {
             if filter.matches(binding) {
-                result.matching_acls.push(matching_acl(context, binding, outcome));
+                result.matching_acls.push(matching_acl(context, filter, binding, outcome));
             }
         }
         // sarama's users see only the error of the filter, so a failed change must be there too.
@@ -260,14 +284,19 @@ pub(crate) async fn delete(context: &Context, Deletions(filters): Deletions) -> 
     response
 }
 
-fn matching_acl(context: &Context, binding: &Binding, outcome: &Outcome) -> DeleteAclsMatchingAcl {
+fn matching_acl(
+    context: &Context,
+    filter: &Filter,
+    binding: &Binding,
+    outcome: &Outcome,
+) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl::default()
         .with_error_code(context.code(outcome))
         .with_error_message(message(outcome))
         .with_resource_type(binding.resource.kind)
         .with_resource_name(text(&binding.resource.name))
         .with_pattern_type(binding.resource.pattern)
-        .with_principal(text(&binding.principal))
+        .with_principal(text(filter.principal_of(binding)))
         .with_host(text(&binding.host))
         .with_operation(binding.operation)
         .with_permission_type(binding.permission)

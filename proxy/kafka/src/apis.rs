@@ -79,6 +79,7 @@ apis! {
         Fetch 4..=17 => fetch | |context, body, id| fetch::serve(&context.core, body, id),
     }
     ListOffsets 0..=9 => list_offsets::list | list_offsets,
+    OffsetForLeaderEpoch 2..=4 => crate::epoch_offsets::answer,
     Metadata 0..=12 => metadata::metadata,
     FindCoordinator 0..=6 => metadata::find_coordinator,
     OffsetCommit 0..=9 => groups::commit_offsets | offset_commit,
@@ -122,6 +123,7 @@ apis! {
     DescribeClientQuotas 0..=1 => crate::quotas::describe,
     AlterClientQuotas 0..=1 => crate::quotas::alter,
     DescribeUserScramCredentials 0..=0 => crate::scram_users::describe,
+    AlterUserScramCredentials 0..=0 => crate::scram_users::alter,
     DescribeCluster 0..=1 => metadata::describe_cluster,
     ListConfigResources 0..=1 => crate::config_resources::list,
     DescribeShareGroupOffsets 0..=1 => crate::share::offsets::describe,

@@ -111,6 +111,7 @@ async fn entries(
     let defaults = Applied::new(brokers.groups.clone(), &Settings::new(), &TopicConfig::default());
     let of = |key| defaults.value(key);
     let number = Values::From(0);
+    let group_minutes = brokers.group_retention_ms.map_or(i32::MAX.into(), |ms| ms / 60_000);
     let all = [
         ("auto.create.topics.enable", Values::Flag, brokers.creates_topics.to_string()),
         ("default.replication.factor", number, defaults.replicas().to_string()),
@@ -121,6 +122,7 @@ async fn entries(
         ("message.max.bytes", number, of("max.message.bytes")),
         ("min.insync.replicas", number, of("min.insync.replicas")),
         ("num.partitions", number, config.partitions.to_string()),
+        ("offsets.retention.minutes", number, group_minutes.to_string()),
     ];
 
     let all = all

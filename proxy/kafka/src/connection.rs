@@ -24,6 +24,7 @@ use remoting::{acting, clock};
 
 use crate::context::{Context, Endpoint};
 use crate::groups::commits::Commits;
+use crate::racks::{self, Placement, Referrals};
 use crate::server::Server;
 use crate::share_sessions::Sessions;
 use crate::{apis, sasl, share, transactions};
@@ -62,6 +63,7 @@ pub fn serve(
             commits: Arc::default(),
             share_sessions: Arc::default(),
             detours: Mutex::default(),
+            referrals: Mutex::default(),
         });
         connection::serve(core, handlers.clone(), stream, remote, credentials, shutdown).await;
         share::close_sessions(&handlers.server, &handlers.share_sessions).await;
@@ -75,6 +77,7 @@ struct Dispatcher {
     commits: Arc<Mutex<Commits>>,
     share_sessions: Arc<Mutex<Sessions>>,
     detours: Mutex<Detours>,
+    referrals: Mutex<Referrals>,
 }
 
 impl Dispatcher {
@@ -143,6 +146,30 @@ impl Handlers for Dispatcher {
         Ok(())
     }
 
+    fn near_replica(&self, group: &str) -> Option<String> {
+        let rack = self.server.config.rack.as_deref()?;
+        let own = &self.endpoint.node;
+        self.server.survey.read(|roster| racks::near_replica(roster, group, rack, own))
+    }
+
+    fn preferred_node(&self, topic: &Topic, partition: i32, rack: &str) -> Option<i32> {
+        let Self { server, endpoint, referrals, .. } = self;
+        let queue = topic.queue(partition).ok().filter(|_| topic.epochs.is_none())?;
+        let has_slave =
+            |roster: &Roster| racks::near_replica(roster, &queue.broker, rack, &endpoint.node);
+        server.survey.read(has_slave)?;
+
+        let nodes = endpoint.nodes(server);
+        let is_in_broker = server.config.is_in_broker;
+        let Placement { leader, followers } = server
+            .survey
+            .read(|roster| Placement::of(roster, &nodes, is_in_broker, queue, partition));
+        let near = followers.into_iter().find(|node| node.rack.as_deref() == Some(rack))?;
+        let is_leader = leader.id == endpoint.node.id;
+        (is_leader && referrals.lock().admit((topic.id, partition), clock::instant()))
+            .then_some(near.id)
+    }
+
     fn authenticate(
         &self,
         context: Arc<CoreContext>,
@@ -177,6 +204,7 @@ fn is_administrative(key: ApiKey) -> bool {
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs
             | ApiKey::AlterClientQuotas
+            | ApiKey::AlterUserScramCredentials
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls
             | ApiKey::DeleteGroups

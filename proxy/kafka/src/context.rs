@@ -44,6 +44,22 @@ pub(crate) struct Endpoint {
     pub(crate) node: Node,
 }
 
+impl Endpoint {
+    pub(crate) fn nodes(&self, server: &Server) -> Nodes {
+        let Self { listener, node: own } = self;
+        if !server.config.is_in_broker {
+            return server.proxies.nodes(listener, own);
+        }
+
+        server.survey.read(|roster| {
+            let live = roster.live().cloned().collect();
+            let listed = roster.listed(clock::instant()).cloned().collect();
+            let masters = roster.masters().map(|(group, node)| (group.to_owned(), node.clone()));
+            Nodes::new(own, live, listed, masters.collect())
+        })
+    }
+}
+
 /// Extends the context of `kafka-core`, which has the caller and its permissions.
 pub(crate) struct Context {
     pub(crate) core: Arc<kafka_core::context::Context>,
@@ -73,17 +89,7 @@ impl Context {
     }
 
     pub(crate) fn nodes(&self) -> Nodes {
-        let Endpoint { listener, node: own } = &*self.endpoint;
-        if !self.server.config.is_in_broker {
-            return self.server.proxies.nodes(listener, own);
-        }
-
-        self.server.survey.read(|roster| {
-            let live = roster.live().cloned().collect();
-            let listed = roster.listed(clock::instant()).cloned().collect();
-            let masters = roster.masters().map(|(group, node)| (group.to_owned(), node.clone()));
-            Nodes::new(own, live, listed, masters.collect())
-        })
+        self.endpoint.nodes(&self.server)
     }
 
     pub(crate) fn coordinator(&self, group: &str) -> Node {

@@ -11,6 +11,7 @@ mod configs;
 mod connection;
 mod consumer_reports;
 mod context;
+mod epoch_offsets;
 pub mod fuzz;
 mod group_configs;
 mod groups;
@@ -22,9 +23,11 @@ mod old_versions;
 mod producers;
 mod proxies;
 mod quotas;
+mod racks;
 mod receipts;
 mod retirement;
 mod sasl;
+mod scram_credentials;
 mod scram_keys;
 mod scram_users;
 mod server;
@@ -57,14 +60,17 @@ impl Server {
         Box::pin(async move {
             let sweep = shutdown.run_until_cancelled(Box::pin(transactions::run(&self)));
             let reports = shutdown.run_until_cancelled(Box::pin(consumer_reports::run(&self)));
-            let nodes = async {
-                if self.config.is_in_broker {
+            let brokers = async {
+                if self.config.is_in_broker || self.config.rack.is_some() {
                     shutdown.run_until_cancelled(self.survey.follow()).await;
-                } else {
+                }
+            };
+            let proxies = async {
+                if !self.config.is_in_broker {
                     self.proxies.exchange(&self.backend, &self.store, shutdown.clone()).await;
                 }
             };
-            tokio::join!(sweep, reports, Box::pin(nodes));
+            tokio::join!(sweep, reports, Box::pin(brokers), Box::pin(proxies));
         })
     }
 }

@@ -203,6 +203,7 @@ pub(crate) async fn read(
         consumer: None,
         client: None,
         takes_batches: true,
+        master_epoch: None,
     };
     let reading = reads::read(&server.backend, &server.outages, &queue.broker, &request);
     server.outages.watch(&queue.broker, std::pin::pin!(reading)).await?.swap_remove(0)

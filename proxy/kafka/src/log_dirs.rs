@@ -28,6 +28,7 @@ use protocol::request::Request as _;
 
 use crate::context::Context;
 use crate::nodes::Nodes;
+use crate::racks::Placement;
 use crate::server::Server;
 
 /// The partitions by the names of their topics; `None` for all.
@@ -137,10 +138,17 @@ fn own_partitions(
     topic: &Topic,
     named: Option<&BTreeSet<i32>>,
 ) -> Vec<i32> {
+    let server = &context.server;
+    let leader_of = |number: i32| {
+        let queue = &topic.partitions[number as usize].queue;
+        let is_in_broker = server.config.is_in_broker;
+        server
+            .survey
+            .read(|roster| Placement::of(roster, nodes, is_in_broker, queue, number).leader.id)
+    };
     let is_own = |number: &i32| {
         named.is_none_or(|named| named.contains(number))
-            && nodes.leader(&topic.partitions[*number as usize].queue, *number).id
-                == context.endpoint.node.id
+            && leader_of(*number) == context.endpoint.node.id
     };
     (0..topic.partitions.len() as i32).filter(is_own).collect()
 }

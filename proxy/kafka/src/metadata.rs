@@ -27,6 +27,7 @@ use crate::context::{
     DESCRIBE_TOPIC_CONFIGS,
 };
 use crate::nodes::Nodes;
+use crate::racks::Placement;
 use crate::settings::Settings;
 use crate::settings::brokers::Brokers;
 use crate::topic_changes;
@@ -81,6 +82,8 @@ impl Decode for Metadata {
 pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataResponse {
     let cluster = &context.server.config.cluster;
     let mut response = MetadataResponse::default();
+    // The epochs of the topics follow the masters.
+    Box::pin(context.server.survey.refresh()).await;
     let found = match request.topics {
         Some(topics) => named(context, topics, request.may_create).await,
         None => {
@@ -94,7 +97,6 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         }
     };
 
-    Box::pin(context.server.survey.refresh()).await;
     let nodes = context.nodes();
     let mut replicas = HashMap::new();
     for (name, topic) in found {
@@ -106,7 +108,8 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         entry.name = name.map(|name| text(name).into());
         if let Ok(topic) = topic {
             for (index, found) in (0..).zip(&topic.partitions) {
-                entry.partitions.push(partition(context, &nodes, &mut replicas, index, found));
+                let shown = partition(context, &nodes, &mut replicas, index, found);
+                entry.partitions.push(shown.with_leader_epoch(topic.leader_epoch()));
             }
             if request.with_topic_operations {
                 entry.topic_authorized_operations =
@@ -122,7 +125,10 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
 
     let broker = |node: &Node| {
         let broker = MetadataResponseBroker::default().with_node_id(node.id.into());
-        broker.with_host(text(&node.host)).with_port(node.port)
+        broker
+            .with_host(text(&node.host))
+            .with_port(node.port)
+            .with_rack(node.rack.as_ref().map(text))
     };
     response
         .with_brokers(nodes.listed.iter().map(broker).collect())
@@ -227,10 +233,13 @@ fn partition(
     Partition { queue, state, .. }: &Partition,
 ) -> MetadataResponsePartition {
     let server = &context.server;
-    let leader = nodes.leader(queue, index).id;
+    let is_in_broker = server.config.is_in_broker;
+    let placement =
+        server.survey.read(|roster| Placement::of(roster, nodes, is_in_broker, queue, index));
+    let leader = placement.leader.id;
     let of_group = || server.survey.read(|roster| roster.replicas(&queue.broker));
     let replicas = known.entry(queue.broker.clone()).or_insert_with(of_group);
-    let Replicas { ids, in_sync } = replicas.clone().led_by(leader);
+    let Replicas { ids, in_sync } = placement.show_in(replicas.clone());
 
     let entry = MetadataResponsePartition::default().with_partition_index(index);
     let entry = entry.with_replica_nodes(ids.iter().map(|id| (*id).into()).collect());
@@ -287,7 +296,10 @@ pub(crate) async fn describe_cluster(
 
     let broker = |node: &Node| {
         let broker = DescribeClusterBroker::default().with_broker_id(node.id.into());
-        broker.with_host(text(&node.host)).with_port(node.port)
+        broker
+            .with_host(text(&node.host))
+            .with_port(node.port)
+            .with_rack(node.rack.as_ref().map(text))
     };
     response
         .with_brokers(nodes.live.iter().map(broker).collect())
@@ -342,7 +354,7 @@ async fn coordinator_of(context: &Context, key: String, is_group: bool) -> FindC
 
     let node = match permitted {
         Ok(()) => context.coordinator(&key),
-        Err(_) => Node { id: -1, host: String::new(), port: -1 },
+        Err(_) => Node { id: -1, host: String::new(), port: -1, rack: None },
     };
     FindCoordinatorResponse::default()
         .with_error_code(context.code(&permitted))

@@ -40,10 +40,18 @@ impl Nodes {
         Self { live: with_own(live), listed: with_own(listed), masters }
     }
 
-    /// The leader of the partition that has this queue and number.
-    pub(crate) fn leader(&self, queue: &Queue, partition: i32) -> &Node {
-        let any = || self.any(&queue.topic, partition);
-        self.masters.get(&queue.broker).unwrap_or_else(any)
+    /// The leader of the partition that has this queue and number. Among proxies, it is one in the
+    /// rack of the master.
+    pub(crate) fn leader(&self, queue: &Queue, partition: i32, rack: Option<&str>) -> &Node {
+        let master = self.masters.get(&queue.broker);
+        let near = || self.in_rack(queue, partition, rack?);
+        master.or_else(near).unwrap_or_else(|| self.any(&queue.topic, partition))
+    }
+
+    /// The node that serves a partition in a rack.
+    pub(crate) fn in_rack(&self, queue: &Queue, partition: i32, rack: &str) -> Option<&Node> {
+        let near = self.live.iter().filter(|node| node.rack.as_deref() == Some(rack));
+        choose(near, &queue.topic, partition)
     }
 
     /// The coordinator of a group or of a transactional id. A slave would forward every request.

@@ -16,6 +16,8 @@ use worker::{ConfigStore, Membership, WorkerGroup};
 
 use crate::nodes::Nodes;
 
+/// Marks the rack among the listeners in a member id. Release 0.5.0 skips it, because it has no `=`.
+const RACK_PREFIX: &str = "rack:";
 const REFRESH_PERIOD: Duration = Duration::from_secs(1);
 /// How long the first connections of a proxy wait for the addresses of the other proxies.
 const FIRST_EXCHANGE_MAX: Duration = Duration::from_secs(3);
@@ -23,6 +25,7 @@ const FIRST_EXCHANGE_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) struct Proxies {
     advertised: BTreeMap<String, String>,
+    rack: Option<String>,
     /// The listeners of all proxies, with their names. One that has left has the time at which that
     /// was noticed.
     known: Mutex<BTreeMap<(String, Node), Option<Instant>>>,
@@ -31,9 +34,9 @@ pub(crate) struct Proxies {
 }
 
 impl Proxies {
-    pub(crate) fn new(advertised: BTreeMap<String, String>) -> Self {
+    pub(crate) fn new(advertised: BTreeMap<String, String>, rack: Option<String>) -> Self {
         let is_ready = watch::Sender::new(advertised.is_empty());
-        Self { advertised, known: Mutex::default(), is_ready }
+        Self { advertised, rack, known: Mutex::default(), is_ready }
     }
 
     /// Waits for the first exchange, so that a new proxy does not present itself as the only node.
@@ -47,8 +50,8 @@ impl Proxies {
     /// The node to which a client has connected.
     pub(crate) fn own(&self, listener: &str, local: SocketAddr) -> Node {
         let advertised = self.advertised.get(listener).and_then(|address| Node::parse(address));
-        advertised
-            .unwrap_or_else(|| Node::new(&local.ip().to_canonical().to_string(), local.port()))
+        let local = || Node::new(&local.ip().to_canonical().to_string(), local.port());
+        Node { rack: self.rack.clone(), ..advertised.unwrap_or_else(local) }
     }
 
     /// The nodes for a client that has connected to `own` through a listener.
@@ -87,7 +90,8 @@ impl Proxies {
         }
 
         let id = Vec::from_iter(
-            self.advertised.iter().map(|(name, address)| format!("{name}={address}")),
+            (self.advertised.iter().map(|(name, address)| format!("{name}={address}")))
+                .chain(self.rack.iter().map(|rack| format!("{RACK_PREFIX}{rack}"))),
         );
         let group = WorkerGroup { name: GROUP, heartbeat_topic: PULSE_TOPIC };
         let mut membership = Membership::new(backend.clone(), group, &id.join(","), end.clone());
@@ -119,8 +123,14 @@ impl Proxies {
 }
 
 fn listeners(member_ids: &[String]) -> Vec<(String, Node)> {
-    let all =
-        member_ids.iter().filter_map(|id| id.split('@').next()).flat_map(|list| list.split(','));
-    let pairs = all.filter_map(|listener| listener.rsplit_once('='));
-    pairs.filter_map(|(name, address)| Some((name.to_owned(), Node::parse(address)?))).collect()
+    let mut all = Vec::new();
+    for list in member_ids.iter().filter_map(|id| id.split('@').next()) {
+        let last = list.rsplit(',').next().filter(|item| !item.contains('='));
+        let rack = last.and_then(|item| item.strip_prefix(RACK_PREFIX)).map(str::to_owned);
+        for (name, address) in list.split(',').filter_map(|listener| listener.rsplit_once('=')) {
+            let node = Node::parse(address).map(|node| Node { rack: rack.clone(), ..node });
+            all.extend(node.map(|node| (name.to_owned(), node)));
+        }
+    }
+    all
 }

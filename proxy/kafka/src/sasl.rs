@@ -18,6 +18,7 @@ use remoting::clock;
 use tracing::warn;
 
 use crate::context::Context;
+use crate::scram_credentials::Credential;
 use crate::scram_keys::SCRAM_ROUNDS;
 
 /// Slows down the guessing of passwords.
@@ -96,7 +97,8 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
             plain(context, token).await.map(|credentials| (credentials, String::new()))
         }
         Stage::Chosen(mechanism) => {
-            let (state, answer) = challenge(context, mechanism, token).ok_or_else(malformed)?;
+            let (state, answer) =
+                challenge(context, mechanism, token).await.ok_or_else(malformed)?;
             context.session.login.lock().stage = Stage::Challenged(state);
             return Ok(answer);
         }
@@ -132,9 +134,19 @@ async fn plain(context: &Context, token: &str) -> Result<Option<Credentials>, Re
     let parts: Vec<_> = token.splitn(3, '\0').collect();
     let [acting_as, user, password] = parts[..] else { return Err(malformed()) };
     let backend = &context.server.backend;
-    let given = Credentials::new(user, password);
+    let mut given = Credentials::new(user, password);
     if backend.asks() == Asks::Nothing {
         return Ok(None);
+    }
+
+    // The password of a SCRAM credential stands for the secret that has the credential.
+    let stored = backend.user(user, |access: &Access| access.secrets_of(user)).await;
+    for secret in stored.unwrap_or_default() {
+        for credential in Credential::all_of(&secret).unwrap_or_default() {
+            if credential.is_of(&Secret::new(password)).await {
+                given.secret = secret.clone();
+            }
+        }
     }
 
     let check = |access: &Access| (access.knows(user), access.log_in(user, &given.secret).is_ok());
@@ -180,7 +192,11 @@ fn bearer_token(message: &str) -> Option<(&str, &str)> {
     scheme.eq_ignore_ascii_case("bearer").then_some((acting_as, token.trim()))
 }
 
-fn challenge(context: &Context, mechanism: Mechanism, token: &str) -> Option<(Challenge, String)> {
+async fn challenge(
+    context: &Context,
+    mechanism: Mechanism,
+    token: &str,
+) -> Option<(Challenge, String)> {
     let (acting_as, first) = token.strip_prefix(['n', 'y'])?.strip_prefix(',')?.split_once(',')?;
     let name = field(first, "n=")?;
     if !acting_as.is_empty() && acting_as.strip_prefix("a=") != Some(name) {
@@ -189,8 +205,13 @@ fn challenge(context: &Context, mechanism: Mechanism, token: &str) -> Option<(Ch
 
     let user = name.replace("=2C", ",").replace("=3D", "=");
     let nonce = format!("{}{}", field(first, "r=")?, sasl::nonce().ok()?);
-    let salt = BASE64.encode(context.server.scram_keys.salt(&user));
-    let answer = format!("r={nonce},s={salt},i={SCRAM_ROUNDS}");
+    // After a failed lookup, the verification reports the error.
+    let stored = |access: &Access| Credential::of(&access.user(&user)?.secret, mechanism);
+    let (salt, iterations) = match context.server.backend.user(&user, stored).await {
+        Ok(Some(credential)) => (BASE64.encode(credential.salt), credential.iterations),
+        _ => (BASE64.encode(context.server.scram_keys.salt(&user)), SCRAM_ROUNDS),
+    };
+    let answer = format!("r={nonce},s={salt},i={iterations}");
     Some((Challenge { mechanism, user, nonce, transcript: format!("{first},{answer}") }, answer))
 }
 
@@ -211,7 +232,12 @@ async fn verify(
         secrets
     };
     for (place, secret) in server.backend.user(user, valid).await?.into_iter().enumerate() {
-        let keys = server.scram_keys.get(state, place, &secret).await.ok_or_else(|| wrong(user))?;
+        let keys = match Credential::of(&secret, state.mechanism) {
+            Some(credential) => credential.keys(),
+            None => {
+                server.scram_keys.get(state, place, &secret).await.ok_or_else(|| wrong(user))?
+            }
+        };
         let (expected, own) = keys.proofs(&format!("{},{last}", state.transcript));
         if Secret::new(expected).is_same(&Secret::new(proof)) {
             return Ok((Some(Credentials::of(user.clone(), secret)), format!("v={own}")));

@@ -42,6 +42,8 @@ pub struct Server {
     pub(crate) producer_states: Arc<StoredStates>,
     pub(crate) receipts: Receipts,
     pub(crate) scram_keys: KeyCache,
+    /// A change of a user's SCRAM credentials reads those that it keeps.
+    pub(crate) scram_changes: Semaphore,
     pub(crate) group_settings: SettingsCache,
     pub(crate) commit_steps: Semaphore,
 }
@@ -55,12 +57,14 @@ impl Server {
     ) -> Arc<Self> {
         let store = Arc::new(ConfigStore::new(backend.clone(), STORE));
         let outages = Outages::new(backend.clone());
-        let topics = Topics::new(admin.cluster().clone(), store.clone(), outages.clone());
+        let survey =
+            Survey::new(admin.cluster().clone(), config.is_in_broker || config.rack.is_some());
+        let topics =
+            Topics::new(admin.cluster().clone(), store.clone(), outages.clone(), survey.clone());
         let states = Arc::new(StoredStates::new(backend.clone(), topics.loader.clone()));
 
         Arc::new(Self {
-            proxies: Proxies::new(config.advertised.clone()),
-            survey: Survey::new(admin.cluster().clone(), config.is_in_broker),
+            proxies: Proxies::new(config.advertised.clone(), config.rack.clone()),
             core: Core::new(config, host, backend, outages, topics.loader.clone(), states.clone()),
             producer_ids: ProducerIds::new(store.clone()),
             producer_states: states,
@@ -68,6 +72,8 @@ impl Server {
             scram_keys: KeyCache::new(),
             group_settings: SettingsCache::default(),
             commit_steps: Semaphore::new(COMMIT_STEPS_MAX),
+            survey,
+            scram_changes: Semaphore::new(1),
             topics,
             admin,
             store,

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::stats::{
-    AS_KAFKA_NODE, IN_SYNC_REPLICAS, IN_SYNC_SLAVES, KAFKA_ADDRESS, REPLICAS, WITH_REPLICAS,
+    AS_KAFKA_NODE, IN_SYNC_REPLICAS, IN_SYNC_SLAVES, KAFKA_ADDRESS, KAFKA_RACK, MASTER_EPOCH,
+    MAY_BE_UNCLEAN, REPLICAS, WITH_REPLICAS,
 };
 use protocol::request::RequestCode;
 use remoting::cache::{Cache, Rules};
@@ -31,7 +32,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Survey {
     cluster: Cluster,
-    /// Only a server whose nodes are the brokers needs the answers of slaves.
+    /// Only a server whose nodes are the brokers, or that has a rack, needs the answers of slaves.
     asks_slaves: bool,
     roster: Mutex<Roster>,
     /// Its only entry has the time of the last refresh.
@@ -92,8 +93,13 @@ fn description(reply: &Command<'_>) -> Description {
     let field = |name: &str| reply.fields.get(name);
     let slaves = field(IN_SYNC_SLAVES).unwrap_or_default().split(',');
     let slaves = Vec::from_iter(slaves.filter_map(|id| id.parse().ok()));
+    let rack = field(KAFKA_RACK).map(str::to_owned);
+    let node = field(KAFKA_ADDRESS).and_then(Node::parse);
     Description {
-        node: field(KAFKA_ADDRESS).and_then(Node::parse),
+        node: node.map(|node| Node { rack: rack.clone(), ..node }),
+        rack,
+        epoch: field(MASTER_EPOCH).and_then(|epoch| epoch.parse().ok()),
+        may_be_unclean: field(MAY_BE_UNCLEAN).is_some(),
         replicas: field(REPLICAS).and_then(|count| count.parse().ok()),
         in_sync_slaves: field(IN_SYNC_REPLICAS).is_some().then_some(slaves),
     }

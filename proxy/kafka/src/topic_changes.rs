@@ -9,7 +9,7 @@ use admin::cluster::Master;
 use admin::hazard::{Hazard, Severity};
 use admin::static_topics::mappings::Mappings;
 use admin::topics::unused::UnusedTopic;
-use admin::topics::{QUEUES, TopicSpec};
+use admin::topics::{QUEUES, TopicSpec, kafka_settings};
 use admin::update::put_topic;
 use futures_util::future::BoxFuture;
 use kafka_core::error::Refusal;
@@ -94,6 +94,7 @@ pub(crate) async fn create(
             partitions: (0..*partitions).map(|queue| (home.name.clone(), queue)).collect(),
             former: loader.predecessor(stored),
             lead_ms: None,
+            leader_epochs: None,
         };
         let applied = Applied::new(groups, &record.settings, &config);
         if dry_run {
@@ -212,7 +213,8 @@ pub(crate) async fn configure(
         }
 
         let brokers = Brokers::read(server).await?;
-        let mut update = edit(Update::base(&topic.settings, &topic.config))?.fitted_to(&brokers);
+        let mut update =
+            edit(kafka_settings::given(&topic.settings, &topic.config))?.fitted_to(&brokers);
         let is_compacted = has_policy(&update.settings, "compact");
 
         let cluster = server.admin.cluster();

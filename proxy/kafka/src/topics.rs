@@ -1,5 +1,6 @@
 //! The stored records of topics, and the list of all topics.
 
+mod epochs;
 pub(crate) mod loader;
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,6 +16,7 @@ use protocol::body::TopicConfig;
 use protocol::kafka::TopicRecord;
 use worker::ConfigStore;
 
+use crate::survey::Survey;
 use loader::{Loader, is_lite};
 
 #[derive(Debug)]
@@ -23,8 +25,13 @@ pub(crate) struct Topics {
 }
 
 impl Topics {
-    pub(crate) fn new(cluster: Cluster, store: Arc<ConfigStore>, outages: Arc<Outages>) -> Self {
-        Self { loader: Arc::new(Loader { cluster, store, outages }) }
+    pub(crate) fn new(
+        cluster: Cluster,
+        store: Arc<ConfigStore>,
+        outages: Arc<Outages>,
+        survey: Arc<Survey>,
+    ) -> Self {
+        Self { loader: Arc::new(Loader { cluster, store, outages, survey }) }
     }
 
     pub(crate) fn kafka_name(&self, stored: &str) -> Option<String> {

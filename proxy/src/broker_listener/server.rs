@@ -108,6 +108,7 @@ impl Running {
                 body_bytes_max: settings.body_bytes_max,
                 advertised: BTreeMap::from([(String::new(), address)]),
                 is_in_broker: true,
+                rack: config.kafka.rack.clone(),
                 changes: changes.clone(),
             },
             Arc::new(Host {

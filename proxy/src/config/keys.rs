@@ -71,6 +71,8 @@ static KEYS: &[Setting] = &[
         .help("The number of partitions of a topic that a Kafka client creates without giving one"),
     Setting::new("kafka.port", Int, "")
         .help("An additional client port, usually 9092; every client port serves Kafka's protocol"),
+    Setting::new("kafka.rack", Text, "")
+        .help("The zone of this proxy; it reads from a replica with the same kafkaRack for the Kafka consumers with this client.rack"),
     Setting::new("listeners", Text, "")
         .help("A JSON array of listeners with `name`, `bind` and `advertise`; it replaces the keys for ports and addresses"),
     Setting::new("longPollingReserveTimeInMillis", Long, "100")

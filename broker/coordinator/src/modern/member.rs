@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::heartbeats::{
     Assignment, Assignor, Heartbeat, MemberState, Partitions, TopicId, Topics,
 };
-use crate::messages::{Error, MemberDescription};
+use crate::messages::{Error, MemberDescription, Profile};
 
 /// Its JSON is the stored form, so the names of the fields must not change.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,6 +27,9 @@ pub(super) struct Member {
     confirmed_epoch: i32,
     /// By the name of the topic.
     held: BTreeMap<String, Holding>,
+    /// Set if the client uses the classic protocol.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) classic: Option<ClassicClient>,
     #[serde(skip)]
     target: Partitions,
     /// The member has its target, so its heartbeats need no work.
@@ -39,9 +42,18 @@ pub(super) struct Member {
     revoke_by_ms: Option<i64>,
 }
 
+/// This is a stored form.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ClassicClient {
+    pub(super) profile: Profile,
+    /// The digest of [`crate::Request::Withhold`].
+    pub(super) withheld: Option<u64>,
+}
+
 /// A member's partitions of one topic, each with the epoch in which it was assigned.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Holding {
+    /// It is 0 for the partitions of a classic group, until their topic has been looked up.
     id: TopicId,
     assigned: BTreeMap<i32, i32>,
     revoking: BTreeMap<i32, i32>,
@@ -72,6 +84,68 @@ impl Member {
         Self { subscription, epoch: Heartbeat::AWAY, ..Self::default() }
     }
 
+    /// A member of a classic group. It must give up the `revoking` partitions.
+    pub(super) fn of_classic(
+        profile: Profile,
+        subscription: u32,
+        epoch: i32,
+        assigned: Partitions,
+        revoking: Partitions,
+    ) -> Self {
+        let since_epoch =
+            |numbers: BTreeSet<i32>| numbers.into_iter().map(|it| (it, epoch)).collect();
+        let mut held = BTreeMap::<String, Holding>::new();
+        for (name, numbers) in assigned.into_iter().filter(|(_, numbers)| !numbers.is_empty()) {
+            held.entry(name).or_default().assigned = since_epoch(numbers);
+        }
+        for (name, numbers) in revoking.into_iter().filter(|(_, numbers)| !numbers.is_empty()) {
+            held.entry(name).or_default().revoking = since_epoch(numbers);
+        }
+
+        Self {
+            instance: profile.instance.clone(),
+            client: profile.client.clone(),
+            host: profile.host.clone(),
+            rebalance_ms: profile.rebalance_ms,
+            classic: Some(ClassicClient { profile, withheld: None }),
+            epoch,
+            confirmed_epoch: epoch,
+            held,
+            ..Self::new(subscription)
+        }
+    }
+
+    /// Gives the partitions of a classic group the ids of their topics. Returns whether it has any.
+    pub(super) fn learn_ids(&mut self, topics: &Topics) -> bool {
+        let mut has_learned = false;
+        for (name, holding) in self.held.iter_mut().filter(|it| it.1.id == TopicId::default()) {
+            if let Some(topic) = topics.get(name) {
+                holding.id = topic.id;
+                has_learned = true;
+            }
+        }
+        has_learned
+    }
+
+    /// The assigned partitions, with those that are being revoked if `with_revoking` is set.
+    pub(super) fn partitions(&self, with_revoking: bool) -> Partitions {
+        let numbers = |holding: &Holding| -> BTreeSet<i32> {
+            let revoking = holding.revoking.keys().filter(|_| with_revoking);
+            holding.assigned.keys().chain(revoking).copied().collect()
+        };
+        let all = self.held.iter().map(|(name, holding)| (name.clone(), numbers(holding)));
+        all.filter(|(_, numbers)| !numbers.is_empty()).collect()
+    }
+
+    /// The partitions of the topics that the member holds, with the ids that it has for them.
+    pub(super) fn with_ids(&self, partitions: &Partitions) -> Assignment {
+        let mut all = Assignment::new();
+        for (name, holding) in &self.held {
+            all.entry(holding.id).or_default().extend(partitions.get(name).into_iter().flatten());
+        }
+        all
+    }
+
     /// Continues a stored member with full timeouts.
     pub(super) fn resume(&mut self, taken: &mut Partitions, now_ms: i64) {
         self.last_seen_ms = now_ms;
@@ -92,7 +166,8 @@ impl Member {
     }
 
     pub(super) fn is_overdue(&self, now_ms: i64, session_ms: i64) -> bool {
-        now_ms - self.last_seen_ms >= session_ms
+        let own_ms = self.classic.as_ref().map(|client| client.profile.session_ms.into());
+        now_ms - self.last_seen_ms >= own_ms.unwrap_or(session_ms)
             || self.revoke_by_ms.is_some_and(|deadline_ms| now_ms >= deadline_ms)
     }
 
@@ -222,8 +297,9 @@ impl Member {
             epoch: self.epoch,
             rack: self.rack.clone(),
             subscription: self.subscription,
-            assigned: self.assigned().map(|(name, _, numbers)| (name.clone(), numbers)).collect(),
+            assigned: self.partitions(false),
             target: self.target.clone(),
+            is_classic: self.classic.is_some(),
         };
         MemberDescription {
             id: id.to_owned(),
@@ -327,7 +403,7 @@ impl Member {
     }
 }
 
-fn contains(partitions: &Partitions, name: &str, partition: i32) -> bool {
+pub(super) fn contains(partitions: &Partitions, name: &str, partition: i32) -> bool {
     partitions.get(name).is_some_and(|numbers| numbers.contains(&partition))
 }
 

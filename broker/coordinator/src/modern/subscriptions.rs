@@ -47,6 +47,24 @@ impl Subscriptions {
         self.all.insert(id, Entry::new(stored));
     }
 
+    /// The id of a subscription to these names. A new one assumes that its topics exist, so that a
+    /// member keeps its partitions until its lookup.
+    pub(super) fn assume(&mut self, names: BTreeSet<String>, unsaved: &mut BTreeSet<Key>) -> u32 {
+        let subscription = Subscription { names: names.clone(), ..Subscription::default() };
+        self.find(&subscription).unwrap_or_else(|| {
+            let id = self.unused_id();
+            self.restore(id, Subscribed { subscription, topics: names });
+            unsaved.insert(Key::Subscription(id));
+            id
+        })
+    }
+
+    /// The keys of all stored parts.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        let topics = self.topics.keys().cloned().map(Key::Topic);
+        self.all.keys().copied().map(Key::Subscription).chain(topics)
+    }
+
     pub(super) fn get(&self, id: u32) -> Option<&Subscribed> {
         self.all.get(&id).map(|entry| &entry.stored)
     }

@@ -16,8 +16,8 @@ use protocol::header::Empty;
 use protocol::header::pull::{PullMessage, WANTS_BATCHES};
 use protocol::perm;
 use protocol::read_queues::{
-    BATCHES_FIELD, BYTES_MAX, CLIENT_FIELD, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues,
-    WAIT_MAX_MS,
+    BATCHES_FIELD, BYTES_MAX, CLIENT_FIELD, CONSUMER_FIELD, EPOCH_FIELD, QueueRead, QueueResult,
+    ReadQueues, WAIT_MAX_MS,
 };
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::whole_batch;
@@ -52,6 +52,11 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         request.consumer = Some(String::new());
     }
     request.takes_batches = context.request.fields.get(BATCHES_FIELD).is_some();
+    request.master_epoch = context.request.fields.get(EPOCH_FIELD).and_then(|it| it.parse().ok());
+    if context.broker.follows && deliveries::has_limits(context.broker) {
+        let refusal = crate::forward::for_master("only the master applies the quotas of consumers");
+        return out.now.refuse(context.to, &refusal);
+    }
 
     let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
     let broker = context.broker.clone();
@@ -295,8 +300,17 @@ impl Reader {
         let mut part = Part { result, messages: 0, topic: None };
 
         let segment = segments::find(items, *offset);
+        let former_epoch = self.former_epoch();
         if wanted.bytes_max == 0 {
-            part.result.next_offset = max_offset;
+            let leader = broker.leader.get();
+            let end = former_epoch.and_then(|epoch| leader?.end_of_epoch(epoch));
+            part.result.next_offset = match end {
+                Some(_) if access == Access::Cached => return Ok(None),
+                Some(position) => broker.store.offset_at(queue, position).map_err(unreadable)?,
+                None => max_offset,
+            };
+        } else if former_epoch.is_some() {
+            return Err(Refusal::new(ReplyCode::NotLeaderForQueue, "the group has a new master"));
         } else if *offset < min_offset
             || *offset > max_offset
                 && !broker.store.will_skip(queue, *offset)
@@ -348,6 +362,12 @@ impl Reader {
             check.as_ref().map_err(Clone::clone)?.records(&part.result.records)?;
         }
         Ok(Some(part))
+    }
+
+    /// The epoch that the reader knows, if this master has another.
+    fn former_epoch(&self) -> Option<i32> {
+        let known = self.request.master_epoch?;
+        (self.broker.leader.get()?.last_epoch()? != known).then_some(known)
     }
 
     /// The check of copies needs each message.

@@ -98,6 +98,7 @@ pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error>
             consumer: None,
             client: None,
             takes_batches: false,
+            master_epoch: None,
         }
         .command();
         let reply = cluster.plain(address, RequestCode::ReadQueues, request.body.to_vec()).await?;

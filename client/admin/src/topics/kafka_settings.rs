@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use protocol::attributes::{
-    self, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, KAFKA_STORAGE, MAX_MESSAGE_BYTES,
-    MIN_INSYNC_REPLICAS, RETENTION_BYTES,
+    self, COMPACTION_LAG_MS, COMPACTION_RETENTION_BYTES, COMPACTION_RETENTION_MS, KAFKA_STORAGE,
+    MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, RETENTION_BYTES,
 };
 use protocol::body::TopicConfig;
 use protocol::retention::{Retention, Time};
@@ -26,8 +26,14 @@ const UNLIMITED_MS: i64 = 10 * 365 * 24 * HOUR_MS;
 pub fn given(recorded: &Settings, config: &TopicConfig) -> Settings {
     let attributes = &config.attributes;
     let mut settings = recorded.clone();
-    for key in [RETENTION, RETENTION_BYTES, MIN_INSYNC_REPLICAS] {
-        settings.remove(key);
+    settings.remove(MIN_INSYNC_REPLICAS);
+
+    let limits = [COMPACTION_RETENTION_MS, COMPACTION_RETENTION_BYTES];
+    let expires = config.is_compacted() && limits.iter().any(|key| attributes.contains_key(*key));
+    // As in Kafka, a topic that is only compacted keeps its limits without applying them.
+    if !config.is_compacted() || expires || has_policy(recorded, "delete") {
+        settings.remove(RETENTION);
+        settings.retain(|key, value| key != RETENTION_BYTES || value == "-1");
     }
 
     // Another tool may have started or ended the compaction of the empty topic.
@@ -42,12 +48,12 @@ pub fn given(recorded: &Settings, config: &TopicConfig) -> Settings {
     copy(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS);
     copy(KAFKA_STORAGE, KAFKA_STORAGE);
     copy(MAX_MESSAGE_BYTES, MAX_MESSAGE_BYTES);
-    if !config.is_compacted() {
-        copy(RETENTION_BYTES, RETENTION_BYTES);
-    }
+    copy(
+        RETENTION_BYTES,
+        if config.is_compacted() { COMPACTION_RETENTION_BYTES } else { RETENTION_BYTES },
+    );
     settings.extend(time_ms(recorded, config).map(|ms| (RETENTION.to_owned(), ms.to_string())));
 
-    let expires = config.is_compacted() && attributes.contains_key(COMPACTION_RETENTION_MS);
     if expires && !(has_policy(&settings, "compact") && has_policy(&settings, "delete")) {
         settings.insert(POLICY.to_owned(), "compact,delete".to_owned());
     } else if config.is_compacted() {

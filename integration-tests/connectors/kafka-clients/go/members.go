@@ -93,11 +93,14 @@ func (m *member) onRevoked(ctx context.Context, client *kgo.Client, topics map[s
 }
 
 func (m *member) runInGroup(group string) {
-	m.set(kgo.ConsumerGroup(group), kgo.ServerSideBalancer())
+	m.set(kgo.ConsumerGroup(group))
+	if m.options["classic"] == "" {
+		m.set(kgo.ServerSideBalancer())
+	}
 	m.set(kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	m.set(kgo.OnPartitionsAssigned(m.reporter("assigned")), kgo.OnPartitionsRevoked(m.onRevoked))
 	m.set(kgo.OnPartitionsLost(m.reporter("lost")))
-	if m.options["assignor"] == "range" {
+	if m.options["assignor"] == "range" || m.options["classic"] == "range" {
 		m.set(kgo.Balancers(kgo.RangeBalancer()))
 	}
 	if instance := m.options["instance"]; instance != "" {

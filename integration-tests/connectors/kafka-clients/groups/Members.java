@@ -87,6 +87,12 @@ class Members {
             settings.put("auto.offset.reset", "earliest");
             settings.put("isolation.level", "read_committed");
             settings.put("enable.auto.commit", target == null);
+            if (options.containsKey("classic")) {
+                var isEager = options.get("classic").equals("range");
+                var assignor = isEager ? RangeAssignor.class : CooperativeStickyAssignor.class;
+                settings.put("group.protocol", "classic");
+                settings.put("partition.assignment.strategy", assignor.getName());
+            }
             settings.values().removeIf(Objects::isNull);
         }
 

@@ -2,10 +2,11 @@
 
 import time
 from collections import Counter
+from functools import partial
 from typing import NamedTuple
 
 import hosts
-from confluent_kafka import ConsumerGroupTopicPartitions, ConsumerGroupType
+from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, ConsumerGroupType
 from confluent_kafka.admin import NewPartitions
 from hosts import Host, admin, wait_until
 
@@ -272,6 +273,37 @@ def transactions(host: Host, name: str) -> None:
     copiers.finish()
 
 
+def roll(host: Host, name: str, assignor: str) -> None:
+    """Restarts the members in turn with the consumer protocol, and then with the classic one."""
+    group = Group(host, name)
+    topic = group.create_topic("", 6)
+    classic = [f"classic={assignor}"]
+    for _ in range(2):
+        Member(group, topic, *classic)
+        group.settle()
+
+    def has_type(expected: ConsumerGroupType) -> bool:
+        found = admin.describe_consumer_groups([name])[name].result()
+        return found.type == expected and found.state == ConsumerGroupState.STABLE
+
+    for options, kind in [([], ConsumerGroupType.CONSUMER), (classic, ConsumerGroupType.CLASSIC)]:
+        for _ in range(2):
+            Member(group, topic, *options)
+            group.settle()
+            group.members[0].leave()
+            group.settle()
+        wait_until(partial(has_type, kind), group)
+    group.finish()
+
+
+def eager(host: Host, name: str) -> None:
+    roll(host, name, "range")
+
+
+def cooperative(host: Host, name: str) -> None:
+    roll(host, name, "cooperative-sticky")
+
+
 def faults(host: Host, name: str) -> None:
     """Members join and leave in turn until SIGTERM. No member may be fenced."""
     group = Group(host, name)
@@ -294,4 +326,5 @@ def faults(host: Host, name: str) -> None:
 
 
 rounds = hosts.Rounds(LIBRARIES)
-hosts.run_checks(LIBRARIES, [uniform, ranges, static, patterns, growth, transactions, faults])
+CHECKS = [uniform, ranges, static, patterns, growth, transactions, eager, cooperative, faults]
+hosts.run_checks(LIBRARIES, CHECKS)

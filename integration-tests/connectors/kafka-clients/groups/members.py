@@ -28,6 +28,8 @@ class Member:
             "auto.offset.reset": "earliest",
             "enable.auto.commit": self.target is None,
         }
+        if assignor := options.get("classic"):
+            settings |= {"group.protocol": "classic", "partition.assignment.strategy": assignor}
         given = {key: value for key, value in settings.items() if value is not None}
         self.consumer = Consumer(COMMON | given)
 

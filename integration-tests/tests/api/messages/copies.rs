@@ -245,6 +245,7 @@ fn no_consumer_receives_the_copies_of_a_denied_topic() {
             consumer: None,
             client: None,
             takes_batches: false,
+            master_epoch: None,
         }
         .command()
         .body

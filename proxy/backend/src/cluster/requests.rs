@@ -170,6 +170,16 @@ impl Cluster {
         Ok(called.inspect_err(|_| self.invalidate_masters())?)
     }
 
+    /// Like [`Self::poll`], at any member of a group.
+    pub(crate) async fn poll_at(
+        &self,
+        address: &str,
+        command: Command<'static>,
+        timeout: Duration,
+    ) -> Result<Option<Command<'static>>, Failed> {
+        Ok(self.connections.of_thread().waiting.call(address, command, timeout, None).await?)
+    }
+
     /// Acknowledges messages. If the master is gone, retries briefly, because the new master
     /// accepts the same receipt handles.
     pub(crate) async fn ack(

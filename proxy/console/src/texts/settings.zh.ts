@@ -20,6 +20,7 @@ export default new Map([
   ["kafkaListenerEnable", "Broker 是否在自己的端口上为 Kafka 客户端提供服务"],
   ["kafkaAdvertisedAddress", "Kafka 客户端访问此 Broker 所用的 host:port，默认为 brokerIP1 和 listenPort"],
   ["kafkaDefaultPartitions", "此 Broker 的 Kafka 客户端创建主题但未指定分区数时使用的分区数"],
+  ["kafkaRack", "此 Broker 所在的可用区；在它保持同步期间，client.rack 与之相同的 Kafka 消费者从它读取"],
   ["messageStorePlugIn", "如果设为 RocketMQ 的 TieredMessageStore，则必须配置分层存储"],
   ["msgTraceTopicName", "traceTopicEnable 创建的消息轨迹主题的名称"],
   ["traceTopicEnable", "此 Broker 是否存放消息轨迹主题"],

@@ -9,6 +9,7 @@ mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use auth::{Access, Action, Asks, CopyCheck};
@@ -25,7 +26,7 @@ use crate::context::{ByTopic, Context, Decode, Encode as _, Frame, by_topic, wit
 use crate::detours::Use;
 use crate::error::Refusal;
 use crate::forecast::{Part, Position};
-use crate::reads::Slice;
+use crate::reads::{GroupRead, Slice};
 use crate::topics::Topic;
 use conversion::{Encoded, Room, cut_batch, encode, is_costly};
 use response::{Partition, Response};
@@ -53,6 +54,8 @@ pub struct Fetch {
     topics: ByTopic<Position>,
     /// The id of each topic, from [`BY_ID_VERSION`] on. The name for an unknown id is empty.
     ids: Vec<u128>,
+    /// The client's `client.rack`, which may be empty.
+    rack: String,
 }
 
 /// The outcome of reading each partition once.
@@ -65,7 +68,15 @@ struct Round {
 impl Fetch {
     /// A read that the server makes for a request whose topics it has found.
     fn continuing(topics: ByTopic<Position>, wait_ms: u32, bytes_max: u32) -> Self {
-        Self { wait_ms, bytes_min: 1, bytes_max, session: 0, topics, ids: Vec::new() }
+        Self {
+            wait_ms,
+            bytes_min: 1,
+            bytes_max,
+            session: 0,
+            topics,
+            ids: Vec::new(),
+            rack: String::new(),
+        }
     }
 
     /// Each partition with the name of its topic, in the order of the request.
@@ -91,10 +102,10 @@ impl Decode for Fetch {
 
         let position = |fields: &mut Reader| {
             let partition = fields.i32()?;
-            let () = fields.skip(since(9, 4))?;
+            let leader_epoch = if version >= 9 { fields.i32()? } else { -1 };
             let offset = fields.i64()?;
             fields.skip(since(12, 4) + since(5, 8))?;
-            Ok(Position { partition, offset, bytes_max: limit(fields.i32()?) })
+            Ok(Position { partition, offset, bytes_max: limit(fields.i32()?), leader_epoch })
         };
         let (ids, topics) = if version >= BY_ID_VERSION {
             let read =
@@ -104,9 +115,23 @@ impl Decode for Fetch {
             (Vec::new(), by_topic(reader, position)?)
         };
 
+        let mut rack = String::new();
+        if version >= 11 {
+            // Only a fetch session has forgotten partitions.
+            reader.structs(|topic| {
+                if version >= BY_ID_VERSION {
+                    topic.skip(16)?
+                } else {
+                    drop(topic.string()?)
+                }
+                topic.array(Reader::i32)
+            })?;
+            rack = reader.text()?;
+        }
+
         let wait_ms = if bytes_min > 0 { wait_ms.clamp(0, WAIT_MAX_MS as i32) as u32 } else { 0 };
         let bytes_min = limit(bytes_min).min(bytes_max);
-        Ok(Self { wait_ms, bytes_min, bytes_max, session, topics, ids })
+        Ok(Self { wait_ms, bytes_min, bytes_max, session, topics, ids, rack })
     }
 }
 
@@ -135,6 +160,15 @@ async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
         }
     }
 
+    let own_rack = context.server.config.rack.as_ref();
+    context.session.is_in_rack.store(own_rack == Some(&request.rack), Ordering::Relaxed);
+    if !request.rack.is_empty()
+        && own_rack != Some(&request.rack)
+        && let Some(response) = Box::pin(refer_to_rack(context, &request)).await
+    {
+        return response;
+    }
+
     let mut parts = ahead::answer_ahead(context, &mut request).await.into_iter();
     let mut topics = Vec::new();
     for (index, (name, positions)) in request.topics.into_iter().enumerate() {
@@ -146,12 +180,48 @@ async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
     Response { error: 0, topics, ids: request.ids }
 }
 
+/// A response without records, if it sends the client to a node in its rack for any partition.
+async fn refer_to_rack(context: &Context, request: &Fetch) -> Option<Response> {
+    let found = with_topics(context, &request.topics, &[Action::Sub]).await;
+    let preferred = Vec::from_iter(found.into_iter().map(|(topic, at)| {
+        context.handlers.preferred_node(&*topic.ok()?, at.partition, &request.rack)
+    }));
+    preferred.iter().flatten().next()?;
+
+    let mut preferred = preferred.into_iter();
+    let mut topics = Vec::new();
+    for (name, positions) in &request.topics {
+        let partitions = positions.iter().zip(&mut preferred).map(|(at, node)| Partition {
+            index: at.partition,
+            error: 0,
+            batches: Slice::empty(-1, -1, at.offset),
+            preferred_replica: node.unwrap_or(-1),
+        });
+        topics.push((name.clone(), partitions.collect()));
+    }
+    Some(Response { error: 0, topics, ids: request.ids.clone() })
+}
+
+/// The slave from which this connection reads the partitions of a broker group. Only a master can
+/// check the epoch of a topic.
+fn near_replica(context: &Context, topic: &Topic, group: &str) -> Option<String> {
+    let is_wanted = context.session.is_in_rack.load(Ordering::Relaxed) && topic.epochs.is_none();
+    is_wanted.then(|| context.handlers.near_replica(group))?
+}
+
 /// The answer for one partition. `id` is that of its topic, if the request has named it so.
 fn partition(context: &Context, Part { at, read }: Part, id: Option<u128>) -> Partition {
     let unknown_id = || Refusal::new(ResponseError::UnknownTopicId, "no topic has this id");
     let slice = match read.map_err(Refusal::for_partition) {
         // The topic was created again while the request waited.
         Ok((topic, _)) if id.is_some_and(|id| id != topic.id) => Err(unknown_id()),
+        Ok((topic, slice))
+            if topic
+                .queue(at.partition)
+                .is_ok_and(|it| near_replica(context, &topic, &it.broker).is_some()) =>
+        {
+            Ok(slice)
+        }
         // This follows the read, because a response that was read ahead drops its errors.
         Ok((topic, slice)) => {
             context.handlers.redirect(&topic, at.partition, Use::Fetch).map(|()| slice)
@@ -164,7 +234,7 @@ fn partition(context: &Context, Part { at, read }: Part, id: Option<u128>) -> Pa
 
     let error = context.code(&slice);
     let batches = slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1));
-    Partition { index: at.partition, error, batches }
+    Partition { index: at.partition, error, batches, preferred_replica: -1 }
 }
 
 /// Each partition of a request with its record batches.
@@ -287,6 +357,8 @@ async fn read(context: &Context, request: &Fetch) -> Round {
     let mut indexes = BTreeMap::new();
     for (topic, at) in with_topics(context, &request.topics, &[Action::Sub]).await {
         let planned = topic.and_then(|topic| {
+            let doubt = |_: &Refusal| server.topic_cache.doubt(&topic.kafka_name);
+            topic.check_epoch(at.leader_epoch).inspect_err(doubt)?;
             if topic.is_removed(at.partition) {
                 return Ok((topic, Slice::empty(at.offset, at.offset, at.offset)));
             }
@@ -301,15 +373,24 @@ async fn read(context: &Context, request: &Fetch) -> Round {
                 ));
             }
 
-            let new = || ReadQueues {
-                wait_ms,
-                bytes_max,
-                queues: Vec::new(),
-                consumer: Some(group.clone()),
-                client: Some(client.clone()),
-                takes_batches: true,
+            let new = || GroupRead {
+                request: ReadQueues {
+                    wait_ms,
+                    bytes_max,
+                    consumer: Some(group.clone()),
+                    client: Some(client.clone()),
+                    takes_batches: true,
+                    ..ReadQueues::default()
+                },
+                replica: near_replica(context, &topic, &queue.broker),
             };
-            requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {
+            let GroupRead { request, replica } =
+                requests.entry(queue.broker.clone()).or_insert_with(new);
+            if let Some(epoch) = topic.master_epoch(&queue.broker) {
+                request.master_epoch = Some(request.master_epoch.map_or(epoch, |it| it.min(epoch)));
+                *replica = None;
+            }
+            request.queues.push(QueueRead {
                 topic: queue.topic.clone(),
                 queue_id: queue.id,
                 offset,

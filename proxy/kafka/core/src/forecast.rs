@@ -20,6 +20,8 @@ pub(crate) struct Position {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) bytes_max: u32,
+    /// The epoch that the client knows, or -1.
+    pub(crate) leader_epoch: i32,
 }
 
 /// A partition of a fetch, with the result of reading it.

@@ -37,6 +37,12 @@ pub trait Handlers: std::fmt::Debug + Send + Sync {
     /// see [`crate::detours`].
     fn redirect(&self, topic: &Topic, partition: i32, kind: Use) -> Result<(), Refusal>;
 
+    /// The address of a slave in this server's rack that is in sync, unless the master is there too.
+    fn near_replica(&self, group: &str) -> Option<String>;
+
+    /// The node in another rack that a consumer there should now be sent to.
+    fn preferred_node(&self, topic: &Topic, partition: i32, rack: &str) -> Option<i32>;
+
     /// Answers a SASL message that has no header.
     fn authenticate(
         &self,

@@ -21,6 +21,8 @@ use crate::outages::Outages;
 
 /// The time that a broker gets in addition to the wait. It may have to read from an object store.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a slave, after which the master is asked.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this pause between two fetches, the end of a queue from an earlier read is no longer
 /// reported.
 const STALE_AFTER: Duration = Duration::from_secs(1);
@@ -36,6 +38,14 @@ pub struct Slice {
     pub next: i64,
     /// Each buffer has whole records.
     pub records: Vec<Bytes>,
+}
+
+/// The read of one broker group.
+#[derive(Debug)]
+pub(crate) struct GroupRead {
+    pub(crate) request: ReadQueues,
+    /// The address of a slave that is asked before the master.
+    pub(crate) replica: Option<String>,
 }
 
 /// A queue and an offset in it.
@@ -99,6 +109,29 @@ pub fn read(
     Box::pin(async move { reading.await.unwrap_or_else(fail_all) })
 }
 
+/// Like [`read`]. The master decides on every error, because a slave can be behind.
+fn read_nearby(
+    backend: &Arc<Backend>,
+    outages: &Arc<Outages>,
+    broker: &str,
+    GroupRead { request, replica }: &GroupRead,
+) -> BoxFuture<'static, Slices> {
+    let from_master = read(backend, outages, broker, request);
+    let Some(address) = replica.clone() else { return from_master };
+
+    let backend = backend.clone();
+    let request = request.clone();
+    let timeout = Duration::from_millis(request.wait_ms.into()) + REPLICA_TIMEOUT;
+    Box::pin(async move {
+        match backend.read_queues_at(&address, &request, timeout).await {
+            Ok(results) if results.iter().all(|result| result.code == ReplyCode::Success) => {
+                results.into_iter().map(slice).collect()
+            }
+            _ => from_master.await,
+        }
+    })
+}
+
 fn slice(result: QueueResult) -> Result<Slice, Refusal> {
     let QueueResult { code, min_offset: start, max_offset: end, next_offset: next, records } =
         result;
@@ -133,7 +166,7 @@ impl OpenReads {
         &mut self,
         backend: &Arc<Backend>,
         outages: &Arc<Outages>,
-        requests: BTreeMap<String, ReadQueues>,
+        requests: BTreeMap<String, GroupRead>,
     ) -> Vec<(Place, Result<Slice, Refusal>)> {
         let is_stale = self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER);
         let count = requests.len();
@@ -142,19 +175,19 @@ impl OpenReads {
         // librdkafka rotates its partitions. If that started a new read, a faster group could
         // always win.
         self.reads.retain(|broker, (old, _)| {
-            requests.get(broker).is_some_and(|new| set_of(&new.queues) == set_of(old))
+            requests.get(broker).is_some_and(|new| set_of(&new.request.queues) == set_of(old))
         });
         let stale = Vec::from_iter(self.reads.keys().filter(|_| is_stale).cloned());
 
-        for (broker, request) in requests {
+        for (broker, wanted) in requests {
             self.reads.entry(broker).or_insert_with_key(|broker| {
-                let mut reading = read(backend, outages, broker, &request);
+                let mut reading = read_nearby(backend, outages, broker, &wanted);
                 if count > 1 {
                     // It must continue between fetches, because it may be opening a connection that
                     // others share.
                     reading = in_background(reading, self.is_awaited.clone());
                 }
-                (request.queues, reading)
+                (wanted.request.queues, reading)
             });
         }
 

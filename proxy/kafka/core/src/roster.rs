@@ -21,12 +21,13 @@ pub struct Node {
     pub id: i32,
     pub host: String,
     pub port: i32,
+    pub rack: Option<String>,
 }
 
 impl Node {
     pub fn new(host: &str, port: u16) -> Self {
         let id = node_id(host, &port.to_be_bytes());
-        Self { id, host: host.to_owned(), port: port.into() }
+        Self { id, host: host.to_owned(), port: port.into(), rack: None }
     }
 
     pub fn parse(address: &str) -> Option<Self> {
@@ -54,6 +55,11 @@ pub struct Description {
     pub replicas: Option<usize>,
     /// The broker ids of a master's slaves that are in sync.
     pub in_sync_slaves: Option<Vec<i64>>,
+    pub rack: Option<String>,
+    /// The epoch of a master's log.
+    pub epoch: Option<i32>,
+    /// A failover of this master can lose records that consumers have read.
+    pub may_be_unclean: bool,
 }
 
 #[derive(Debug)]
@@ -176,6 +182,27 @@ impl Roster {
         masters.filter_map(|member| Some((member.group.as_str(), member.live_node()?)))
     }
 
+    /// The answer of a group's master, unless that has left.
+    pub fn master(&self, group: &str) -> Option<&Description> {
+        self.in_sync(group).next().map(|(_, master)| master)
+    }
+
+    /// The address and the answer of a group's master, and then of its slaves that are in sync and
+    /// answer. It is empty without such a master.
+    pub fn in_sync(&self, group: &str) -> impl Iterator<Item = (&str, &Description)> + use<'_> {
+        let live = |id: i64| {
+            let is_it =
+                |member: &Member| member.group == group && member.id == id && member.is_registered;
+            let found = self.0.iter().find(|(_, member)| is_it(member) && member.left_at.is_none());
+            found.map(|(address, member)| (address.as_str(), &member.description))
+        };
+
+        let master = live(MASTER);
+        let slaves = master.and_then(|(_, master)| master.in_sync_slaves.as_ref());
+        let slaves = slaves.into_iter().flatten().filter_map(|id| live(*id));
+        Vec::from_iter(master.into_iter().chain(slaves)).into_iter()
+    }
+
     /// The replicas of a group's partitions. A broker that is not a node of its own gets an id that Metadata does not
     /// list, which is how Kafka shows a replica on a broker that is down.
     pub fn replicas(&self, group: &str) -> Replicas {
@@ -238,7 +265,12 @@ mod tests {
 
     fn master(advertised: &str, in_sync: &[i64]) -> Option<Description> {
         let node = Node::parse(advertised);
-        Some(Description { node, replicas: Some(3), in_sync_slaves: Some(in_sync.to_vec()) })
+        Some(Description {
+            node,
+            replicas: Some(3),
+            in_sync_slaves: Some(in_sync.to_vec()),
+            ..Description::default()
+        })
     }
 
     fn id(address: &str) -> i32 {

@@ -28,6 +28,8 @@ pub struct Config {
     pub advertised: BTreeMap<String, String>,
     /// The server runs in a broker, so its nodes are the brokers.
     pub is_in_broker: bool,
+    /// The zone of this proxy or broker.
+    pub rack: Option<String>,
     pub changes: Arc<PendingChanges>,
 }
 

@@ -1,5 +1,7 @@
 //! The state of one connection.
 
+use std::sync::atomic::AtomicBool;
+
 use auth::Credentials;
 use kafka_wire::sasl::Mechanism;
 use parking_lot::Mutex;
@@ -14,6 +16,8 @@ use crate::skips::Skips;
 pub struct Session {
     pub login: Mutex<Login>,
     pub profile: Mutex<Profile>,
+    /// The last fetch has named the rack of this server.
+    pub(crate) is_in_rack: AtomicBool,
     pub(crate) reads: Mutex<OpenReads>,
     pub(crate) forecast: Mutex<Option<Forecast>>,
     pub(crate) skips: Mutex<Skips>,

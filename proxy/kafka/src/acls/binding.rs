@@ -59,9 +59,22 @@ pub(crate) struct Filter {
     name: Option<String>,
     pattern: i8,
     pub(super) principal: Option<String>,
+    /// The subject of a certificate, which stands for `principal` in the request and its response.
+    subject: Option<String>,
     host: Option<String>,
     operation: i8,
     permission: i8,
+}
+
+/// The principal of the user that a certificate with this subject signs in as, such as `User:shop` for
+/// `User:CN=shop,O=example`. Returns `None` for any other principal.
+pub(super) fn of_certificate(principal: &str) -> Option<String> {
+    // With an escape, a comma may be part of a value.
+    let subject =
+        principal.strip_prefix(USER_PREFIX).filter(|subject| !subject.contains(['\\', '"']))?;
+    let mut names = subject.split([',', '+']).filter_map(|part| part.trim().strip_prefix("CN="));
+    let name = names.next().filter(|name| *name != WILDCARD && names.next().is_none())?;
+    Some(format!("{USER_PREFIX}{name}"))
 }
 
 /// Version 0 knows only literal names.
@@ -87,15 +100,20 @@ impl Decode for Binding {
 
 impl Decode for Filter {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self {
+        let mut filter = Self {
             kind: reader.i8()?,
             name: reader.nullable_string()?,
             pattern: pattern(reader, version)?,
             principal: reader.nullable_string()?,
+            subject: None,
             host: reader.nullable_string()?,
             operation: reader.i8()?,
             permission: reader.i8()?,
-        })
+        };
+        if let Some(principal) = filter.principal.as_deref().and_then(of_certificate) {
+            filter.subject = filter.principal.replace(principal);
+        }
+        Ok(filter)
     }
 }
 
@@ -130,6 +148,11 @@ impl Filter {
             }
         }
         Ok(())
+    }
+
+    /// The principal of a matching ACL, as the request has spelled it.
+    pub(super) fn principal_of<'a>(&'a self, binding: &'a Binding) -> &'a str {
+        self.subject.as_ref().unwrap_or(&binding.principal)
     }
 
     pub(super) fn matches(&self, binding: &Binding) -> bool {

@@ -23,13 +23,9 @@ const GROUP_PREFIX_BYTES_MAX: usize = 103;
 /// The name of the user to whom an ACL applies.
 pub(super) fn user(binding: &Binding) -> Result<&str, Refusal> {
     match binding.principal.strip_prefix(USER_PREFIX) {
-        Some(WILDCARD) => Err(invalid(
-            "`User:*` is not supported, because each policy belongs to one user; add the ACL for \
-             each user, or give the users a role with `ferromq user role`",
-        )),
         Some(name) if name.contains('=') => Err(invalid(
-            "the user of a client certificate is named after its common name alone; write \
-             `User:shop` for the subject `CN=shop,O=example`",
+            "the subject of a certificate must have one common name, which names its user, as in \
+             `User:CN=shop,O=example`",
         )),
         Some(name) if (1..=auth::NAME_BYTES_MAX).contains(&name.len()) => Ok(name),
         _ => Err(invalid(format!(

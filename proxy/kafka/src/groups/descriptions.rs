@@ -27,8 +27,6 @@ use crate::metadata::operations;
 /// Limit (Kafka): Description of a share group or of a group in the consumer protocol, which
 /// repeats the topics for each member. The error is `MESSAGE_TOO_LARGE`.
 const DESCRIPTION_BYTES_MAX: usize = 100_000_000;
-/// The value of `MemberType` for a member that uses the consumer protocol.
-const CONSUMER_MEMBER: i8 = 1;
 
 /// The body of all three requests. That of DescribeGroups has its flag from version 3 on.
 pub(crate) struct Describe<const FLAG_VERSION: i16> {
@@ -239,7 +237,7 @@ fn consumer_group(group: &Description) -> consumer::DescribedGroup {
             .with_subscribed_topic_regex(pattern.map(text))
             .with_assignment(assignment(&state.assigned))
             .with_target_assignment(assignment(&state.target))
-            .with_member_type(CONSUMER_MEMBER)
+            .with_member_type(i8::from(!state.is_classic))
     });
 
     consumer::DescribedGroup::default()

@@ -13,8 +13,8 @@ use kafka_protocol::messages::{
 use kafka_wire::Reader;
 use tracing::warn;
 
-use super::client::{ask, permit, refusal};
-use super::withholding;
+use super::client::{ask, permit, refusal, unavailable};
+use super::{subscriptions, withholding};
 use crate::context::Context;
 
 /// A member id begins with at most this much of the instance id or the client id.
@@ -108,9 +108,23 @@ fn named_blob(reader: &mut Reader) -> kafka_wire::Result<(String, Blob)> {
     Ok((reader.string()?, Blob(reader.blob()?.to_vec())))
 }
 
+/// A group in the consumer protocol can first ask for the topics of the member.
 async fn as_member(context: &Context, group: &str, request: Request) -> Result<Reply, Refusal> {
     permit(context, group, &[Action::Sub]).await?;
-    ask(context, group, request).await
+    let repeated = matches!(request, Request::Join(_) | Request::Heartbeat(_));
+    let repeated = repeated.then(|| request.clone());
+    let lookup = match ask(context, group, request).await? {
+        Reply::Lookup(lookup) => lookup,
+        reply => return Ok(reply),
+    };
+
+    let found = Box::pin(subscriptions::look_up(context, lookup)).await?;
+    let request = match repeated {
+        Some(Request::Join(join)) => Request::Join(Join { found: Some(found), ..join }),
+        Some(Request::Heartbeat(sender)) => Request::HeartbeatWith(sender, found),
+        _ => return Err(unavailable("the coordinator has sent an unexpected reply")),
+    };
+    Box::pin(ask(context, group, request)).await
 }
 
 pub(crate) async fn join(

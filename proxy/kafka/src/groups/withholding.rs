@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use auth::Action;
 use coordinator::heartbeats::Partitions;
-use coordinator::{Description, Kind, Reply, Request, Sender, consumer, encode};
+use coordinator::{Description, Reply, Request, Sender, consumer, encode};
 use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError;
 use protocol::body::OffsetAction;
@@ -100,13 +100,19 @@ pub(super) async fn give_up(
         return None;
     };
 
-    let code = if group.kind == Kind::Consumer {
-        ask(context, name, Request::Revoke { sender: sender.clone(), partitions }).await.ok()?;
-        // After this error, Java's consumer neither repeats the commit nor leaves the group.
-        ResponseError::UnknownMemberId
-    } else {
-        let member = group.members.iter().find(|known| known.id == sender.member)?;
-        applies(&group, &member.assignment.0).then_some(ResponseError::RebalanceInProgress)?
+    let member = group.members.iter().find(|known| known.id == sender.member)?;
+    let code = match &member.modern {
+        Some(state) if !state.is_classic => {
+            ask(context, name, Request::Revoke { sender: sender.clone(), partitions })
+                .await
+                .ok()?;
+            // After this error, Java's consumer neither repeats the commit nor leaves the group.
+            ResponseError::UnknownMemberId
+        }
+        Some(_) => ResponseError::RebalanceInProgress,
+        None => {
+            applies(&group, &member.assignment.0).then_some(ResponseError::RebalanceInProgress)?
+        }
     };
     Some(Refusal::new(code, "the partition's broker group is down; continue without it"))
 }

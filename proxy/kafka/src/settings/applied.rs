@@ -54,11 +54,9 @@ impl Applied {
                 self.least(|group| self.retention.time_ms(group.retention_ms).unwrap_or(-1))
             }
             MIN_INSYNC_REPLICAS => {
-                self.least(|group| group.confirming_replicas).max(own.unwrap_or(1))
+                own.unwrap_or_else(|| self.least(|group| group.confirming_replicas).max(1))
             }
-            MAX_MESSAGE_BYTES => {
-                self.least(|group| group.message_bytes_max).min(own.unwrap_or(i64::MAX))
-            }
+            MAX_MESSAGE_BYTES => own.unwrap_or_else(|| self.least(|group| group.message_bytes_max)),
             "flush.messages" => own.unwrap_or(if flush_ms == 0 { 1 } else { i64::MAX }),
             "flush.ms" => own.unwrap_or(flush_ms),
             "delete.retention.ms" => own.unwrap_or(log_ms),

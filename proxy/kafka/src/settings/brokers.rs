@@ -29,6 +29,8 @@ const CONTROLLER_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct Brokers {
     pub(crate) groups: Vec<Group>,
     pub(crate) creates_topics: bool,
+    /// The shortest `kafkaGroupRetentionMs`, unless groups never expire.
+    pub(crate) group_retention_ms: Option<i64>,
     /// The cluster is one broker. It accepts definitions that were written for more, and reports
     /// one replica.
     pub(crate) is_single: bool,
@@ -40,7 +42,12 @@ impl Brokers {
         let mut masters = Box::pin(cluster.masters()).await?;
         masters.sort_by_cached_key(|master| server.outages.check(&master.name).is_err());
 
-        let mut all = Self { groups: Vec::new(), creates_topics: false, is_single: false };
+        let mut all = Self {
+            groups: Vec::new(),
+            creates_topics: false,
+            group_retention_ms: None,
+            is_single: false,
+        };
         let mut outage = Ok(());
         let mut elections = HashMap::new();
         for master in masters {
@@ -68,6 +75,8 @@ impl Brokers {
                 elections.insert(addresses.clone(), group.elects_unclean);
             }
             all.creates_topics |= is_set(&config, "autoCreateTopicEnable");
+            let retention_ms = number(&config, "kafkaGroupRetentionMs").filter(|ms| *ms >= 0);
+            all.group_retention_ms = retention_ms.into_iter().chain(all.group_retention_ms).min();
             all.groups.push(group);
         }
 

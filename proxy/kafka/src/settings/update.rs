@@ -1,13 +1,13 @@
 //! A request's change of settings, and the attributes and the record that result from it.
 
 use admin::migration::kafka_limits;
-use admin::topics::kafka_settings::{self, LAG, RETENTION, is_unlimited};
+use admin::topics::kafka_settings::{LAG, RETENTION, is_unlimited};
 use kafka_core::error::Refusal;
 use kafka_core::topics::capabilities::Group;
 use protocol::attributes::{
-    CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, KAFKA_STORAGE, KEY_PARTITIONER,
-    MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, RESERVE_TIME, RETENTION_BYTES, RETENTION_MS,
-    RETENTION_UNLIMITED, number,
+    CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_BYTES, COMPACTION_RETENTION_MS,
+    KAFKA_STORAGE, KEY_PARTITIONER, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, RESERVE_TIME,
+    RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED, number,
 };
 use protocol::body::TopicConfig;
 
@@ -28,16 +28,6 @@ impl Update {
     /// An update that resets all other settings.
     pub(crate) fn whole(settings: Settings) -> Self {
         Self { settings, keys: KEYS.iter().map(|(key, ..)| (*key).to_owned()).collect() }
-    }
-
-    /// The settings from which an incremental update starts.
-    pub(crate) fn base(recorded: &Settings, config: &TopicConfig) -> Settings {
-        let mut settings = kafka_settings::given(recorded, config);
-        // The time of a compacted topic takes effect when its policy gains `delete`.
-        if let Some(time_ms) = recorded.get(RETENTION).filter(|_| config.is_compacted()) {
-            settings.entry(RETENTION.to_owned()).or_insert_with(|| time_ms.clone());
-        }
-        settings
     }
 
     /// Lowers the demand for replicas to one if the cluster is a single broker.
@@ -68,13 +58,18 @@ impl Update {
             switch_compaction(&mut all, is_compacted);
         }
 
+        let deletes = has_policy(&self.settings, "delete");
+        if is_compacted && self.keys.iter().any(|key| key == POLICY || key == RETENTION_BYTES) {
+            let limit = number(&self.settings, RETENTION_BYTES).filter(|it| deletes && *it >= 0);
+            put(&mut all, COMPACTION_RETENTION_BYTES, limit.map(|bytes| bytes.to_string()));
+        }
+
         for key in &self.keys {
             let value = self.settings.get(key).cloned();
             match key.as_str() {
                 LAG if is_compacted => put(&mut all, COMPACTION_LAG_MS, value),
                 POLICY | RETENTION if is_compacted => {
-                    let expires =
-                        has_policy(&self.settings, "delete") && !is_unlimited(&self.settings);
+                    let expires = deletes && !is_unlimited(&self.settings);
                     let time_ms = number(&self.settings, RETENTION).unwrap_or(group.retention_ms);
                     put(&mut all, COMPACTION_RETENTION_MS, expires.then(|| time_ms.to_string()));
                 }
@@ -105,7 +100,8 @@ impl Update {
         for key in &self.keys {
             let is_recorded = match key.as_str() {
                 RETENTION => has_policy(&self.settings, "compact") || is_unlimited(&self.settings),
-                RETENTION_BYTES | MIN_INSYNC_REPLICAS | KAFKA_STORAGE => false,
+                RETENTION_BYTES => has_policy(&self.settings, "compact"),
+                MIN_INSYNC_REPLICAS | KAFKA_STORAGE => false,
                 // Proxies can enforce it without the brokers.
                 MAX_MESSAGE_BYTES => groups.iter().any(|group| group.replicas.is_none()),
                 _ => true,
@@ -123,7 +119,7 @@ fn switch_compaction(all: &mut Settings, is_compacted: bool) {
         put(all, KEY_PARTITIONER, Some("murmur2".to_owned()));
         &[RETENTION_MS, RETENTION_BYTES, RETENTION_UNLIMITED, RESERVE_TIME]
     } else {
-        &[CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS]
+        &[CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, COMPACTION_RETENTION_BYTES]
     };
     all.retain(|key, _| !obsolete.contains(&key.as_str()));
 }

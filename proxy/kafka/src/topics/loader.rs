@@ -25,6 +25,9 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use worker::{ConfigStore, PutError};
 
+use super::epochs;
+use crate::survey::Survey;
+
 const KEY_PREFIX: &str = "topic/";
 const DELETED_PREFIX: &str = "deleted/";
 /// How long the lookup of a known topic waits for the broker that has the records.
@@ -36,6 +39,7 @@ pub(crate) struct Loader {
     pub(super) cluster: Cluster,
     pub(super) store: Arc<ConfigStore>,
     pub(super) outages: Arc<Outages>,
+    pub(super) survey: Arc<Survey>,
 }
 
 impl TopicSource for Loader {
@@ -235,6 +239,7 @@ impl Loader {
 
         Box::pin(self.forget_reopened(stored, &mut record, &route)).await?;
         follow(&mut record, &route, config.is_compacted(), clock::now_ms());
+        Box::pin(epochs::follow(self, stored, &mut record, &route)).await;
         if old.as_ref() != Some(&record) {
             match self.save(stored, Some(&record), revision).await {
                 Err(PutError::Conflict) => return Ok(Loaded::Conflict),

@@ -28,6 +28,18 @@ impl Mechanism {
         [Self::ScramSha256, Self::ScramSha512].into_iter().find(is_chosen).unwrap_or(Self::Plain)
     }
 
+    /// The size of a salted password.
+    pub fn key_bytes(self) -> usize {
+        self.algorithms().0.digest_algorithm().output_len()
+    }
+
+    fn algorithms(self) -> (hmac::Algorithm, pbkdf2::Algorithm) {
+        match self {
+            Self::ScramSha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
+            _ => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -35,6 +47,18 @@ impl Mechanism {
             Self::ScramSha512 => "SCRAM-SHA-512",
         }
     }
+}
+
+/// Like Kafka, this does not normalize the password.
+pub fn salted_password(
+    mechanism: Mechanism,
+    password: &str,
+    salt: &[u8],
+    rounds: NonZeroU32,
+) -> Vec<u8> {
+    let mut salted = vec![0; mechanism.key_bytes()];
+    pbkdf2::derive(mechanism.algorithms().1, rounds, salt, password.as_bytes(), &mut salted);
+    salted
 }
 
 /// The keys that both sides of SCRAM derive from a password.
@@ -52,21 +76,18 @@ impl std::fmt::Debug for ScramKeys {
 }
 
 impl ScramKeys {
-    /// Like Kafka, this does not normalize the password.
     pub fn derive(mechanism: Mechanism, password: &str, salt: &[u8], rounds: NonZeroU32) -> Self {
-        let (hmac, derivation) = match mechanism {
-            Mechanism::ScramSha512 => (hmac::HMAC_SHA512, pbkdf2::PBKDF2_HMAC_SHA512),
-            _ => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),
-        };
-        let hash = hmac.digest_algorithm();
+        Self::of_salted(mechanism, &salted_password(mechanism, password, salt, rounds))
+    }
+
+    pub fn of_salted(mechanism: Mechanism, salted: &[u8]) -> Self {
+        let (hmac, _) = mechanism.algorithms();
         let key = |bytes: &[u8]| hmac::Key::new(hmac, bytes);
 
-        let mut salted = vec![0; hash.output_len()];
-        pbkdf2::derive(derivation, rounds, salt, password.as_bytes(), &mut salted);
-
-        let client = hmac::sign(&key(&salted), b"Client Key");
-        let server = key(hmac::sign(&key(&salted), b"Server Key").as_ref());
-        Self { client, stored: key(digest::digest(hash, client.as_ref()).as_ref()), server }
+        let client = hmac::sign(&key(salted), b"Client Key");
+        let server = key(hmac::sign(&key(salted), b"Server Key").as_ref());
+        let stored = key(digest::digest(hmac.digest_algorithm(), client.as_ref()).as_ref());
+        Self { client, stored, server }
     }
 
     /// The proofs of the client and of the server for an exchange, in Base64.

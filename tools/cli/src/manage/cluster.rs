@@ -8,7 +8,7 @@ use admin::scaling::owner::Owners;
 use serde_json::json;
 
 use super::common::{Args, Common, Output};
-use super::{broker, level, quota};
+use super::{broker, level, quota, static_topic};
 use crate::bundle;
 use crate::failure::Failure;
 
@@ -34,6 +34,8 @@ pub enum Command {
     /// List, configure, add and retire brokers
     #[command(subcommand)]
     Broker(broker::Command),
+    /// Spread the queues of static topics, such as those of Kafka clients, evenly over the broker groups
+    Balance,
     /// Show or raise the cluster level, which keeps a rollback possible after an upgrade
     #[command(subcommand)]
     Level(level::Command),
@@ -56,6 +58,9 @@ pub async fn run(
     match command {
         Command::Listing(listing) => list(&common, listing, out).await,
         Command::Broker(command) => broker::run(&common, command, owners, out).await,
+        Command::Balance => {
+            common.run(out, async |admin: &Admin| static_topic::balance(admin, &common).await).await
+        }
         Command::Level(command) => level::run(&common, command, out).await,
         Command::Quota(command) => quota::run(&common, command, out).await,
         Command::Bundle { file } => {

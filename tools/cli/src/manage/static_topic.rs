@@ -1,7 +1,7 @@
-//! `ferromq topic create --static` and `ferromq topic move`.
+//! `ferromq topic create --static`, `ferromq topic move` and `ferromq cluster balance`.
 
 use admin::Admin;
-use admin::static_topics::{QueueMove, Selection};
+use admin::static_topics::{MovePlan, QueueMove, Selection};
 use admin::text::counted;
 use admin::topics::TopicSpec;
 use clap_complete::engine::ArgValueCompleter;
@@ -70,10 +70,32 @@ pub(super) async fn run(
         let moves = describe(&plan.moves);
         return Ok(Output::dry_run(&format!("would have moved {topic}: {moves}"), &[]));
     }
+    Ok(Output::Change(apply(plan).await?))
+}
+
+pub(super) async fn balance(admin: &Admin, common: &Common) -> Result<Output, Failure> {
+    admin.cluster().require_one_cluster(None).await?;
+    let mut lines = Vec::new();
+    for plan in admin.plan_balance().await? {
+        lines.push(match common.dry_run {
+            true => format!("would have moved {}: {}", plan.topic, describe(&plan.moves)),
+            false => apply(plan).await?,
+        });
+    }
+
+    Ok(match lines.is_empty() {
+        true => Output::Change("the queues of all static topics are balanced".to_owned()),
+        false if common.dry_run => Output::dry_run(&lines.join("\n"), &[]),
+        false => Output::Change(lines.join("\n")),
+    })
+}
+
+async fn apply(plan: MovePlan) -> Result<String, Failure> {
+    let topic = plan.topic.clone();
     let moves = plan.apply().await.inspect_err(|_| {
         notice("a queue whose move is incomplete accepts no messages; repeat the command to complete it");
     })?;
-    Ok(Output::Change(format!("moved {topic}: {}", describe(&moves))))
+    Ok(format!("moved {topic}: {}", describe(&moves)))
 }
 
 fn describe(moves: &[QueueMove]) -> String {

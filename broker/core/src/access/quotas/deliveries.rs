@@ -24,6 +24,18 @@ pub fn spent(broker: &Broker, group: &str, topic: &str) -> Option<Spent> {
     limited.find_map(|rate| broker.quotas.ledger.lock().meters.check(rate, broker.running()).err())
 }
 
+/// Whether a quota limits the deliveries of any group.
+pub fn has_limits(broker: &Broker) -> bool {
+    rules(broker).is_some_and(|rules| {
+        let of_teams = rules.teams().iter().map(|team| &team.quota);
+        rules.single().chain(of_teams).any(|quota| {
+            let of_group =
+                quota.messages.or(quota.bytes).filter(|_| quota.name.starts_with("Group:"));
+            of_group.or(quota.delivered_messages).or(quota.delivered_bytes).is_some()
+        })
+    })
+}
+
 /// The limits of the group's next delivery.
 pub fn portion(broker: &Broker, group: &str, topic: &str) -> Portion {
     let Some(rules) = rules(broker) else { return Portion::UNLIMITED };

@@ -185,6 +185,8 @@ impl Encoder<'_> {
         self.end_messages(offset)?;
         let rest = stored_batch::put_head(self.parts.tail(), offset, &body);
         let rest = rest.expect("the header has been read before");
+        let epoch = self.parts.tail().last_chunk_mut().expect("the head ends with the epoch");
+        *epoch = self.topic.leader_epoch().to_be_bytes();
         body.truncate(rest.end);
         body.advance(rest.start);
         self.parts.push(body);
@@ -246,13 +248,20 @@ pub(crate) struct BatchWriter {
     /// The finished batches, and their size before compression.
     earlier: Vec<u8>,
     earlier_bytes: usize,
+    leader_epoch: i32,
 }
 
 impl BatchWriter {
     pub(crate) fn new(topic: &Topic, from: i64, capacity: usize, codec: Codec) -> Self {
         let mut builder = Builder::new(from, capacity);
         builder.has_append_time = topic.has_append_time();
-        Self { builder, codec, earlier: Vec::new(), earlier_bytes: 0 }
+        Self {
+            builder,
+            codec,
+            earlier: Vec::new(),
+            earlier_bytes: 0,
+            leader_epoch: topic.leader_epoch(),
+        }
     }
 
     /// The size before compression.
@@ -274,7 +283,7 @@ impl BatchWriter {
             self.earlier_bytes += self.builder.bytes();
             let full = std::mem::replace(&mut self.builder, Builder::new(record.offset, 0));
             self.builder.has_append_time = full.has_append_time;
-            self.earlier.extend(full.finish(record.offset, self.codec)?);
+            self.earlier.extend(seal(full, record.offset, self.codec, self.leader_epoch)?);
         }
         self.builder.push(record.offset, &record);
         Ok(())
@@ -284,13 +293,20 @@ impl BatchWriter {
     pub(crate) fn finish(self, next: i64) -> Result<Vec<Bytes>, Refusal> {
         // One batch cannot span the gap after a restore.
         let beyond = (next > self.builder.end_max()).then(|| Builder::new(next - 1, 0));
-        let last = self.builder.finish(next, self.codec)?;
+        let last = seal(self.builder, next, self.codec, self.leader_epoch)?;
         let mut batches = vec![self.earlier.into(), last.into()];
         if let Some(beyond) = beyond {
-            batches.push(beyond.finish(next, self.codec)?.into());
+            batches.push(seal(beyond, next, self.codec, self.leader_epoch)?.into());
         }
         Ok(batches)
     }
+}
+
+/// Ends a batch before the offset `next`. Its checksum does not cover the epoch.
+fn seal(builder: Builder, next: i64, codec: Codec, leader_epoch: i32) -> Result<Vec<u8>, Refusal> {
+    let mut batch = builder.finish(next, codec)?;
+    batch[12..16].copy_from_slice(&leader_epoch.to_be_bytes());
+    Ok(batch)
 }
 
 /// The header of a batch whose rest is missing, as at the size limit of a response from Kafka.

@@ -18,6 +18,8 @@ pub(super) struct Partition {
     pub(super) index: i32,
     pub(super) error: i16,
     pub(super) batches: Slice,
+    /// The node from which the client should fetch, or -1.
+    pub(super) preferred_replica: i32,
 }
 
 impl Encode for Response {
@@ -35,7 +37,6 @@ impl Encode for Response {
         let throttle_ms = 0;
         let session = 0;
         let aborted_transactions = 0;
-        let preferred_replica = -1;
 
         let mut frame = Parts::with_capacity(512);
         let mut out = frame.tail();
@@ -56,7 +57,7 @@ impl Encode for Response {
                 out.put_slice(name.as_bytes());
             }
             put_length(out, partitions.len(), 4);
-            for Partition { index, error, batches } in partitions {
+            for Partition { index, error, batches, preferred_replica } in partitions {
                 out.put_i32(index);
                 out.put_i16(error);
                 // The end is both the high watermark and the last stable offset.

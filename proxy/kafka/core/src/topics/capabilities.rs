@@ -57,7 +57,7 @@ impl Group {
         let is_compacted = has_policy(settings, "compact");
         let needs_attribute = match key {
             RETENTION => !is_compacted,
-            RETENTION_BYTES => !is_compacted && limit >= 0,
+            RETENTION_BYTES => has_policy(settings, "delete") && limit >= 0,
             MIN_INSYNC_REPLICAS => limit > 1,
             _ => false,
         };

@@ -1,6 +1,7 @@
 //! A topic with its partitions, and the rules by which its partition table follows the route. It
 //! does no I/O.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use backend::route::Route;
@@ -8,6 +9,7 @@ use kafka_protocol::error::ResponseError;
 use protocol::attributes::{self, MAX_MESSAGE_BYTES};
 use protocol::body::TopicConfig;
 use protocol::kafka::codec::Codec;
+use protocol::kafka::leader_epochs::LeaderEpochs;
 use protocol::kafka::{EarlierQueue, TopicRecord, producer_state};
 use worker::Queue;
 
@@ -35,6 +37,7 @@ pub struct Topic {
     pub former: Vec<(Option<String>, i64)>,
     /// A search by time begins this much earlier, for producers whose clocks are ahead.
     pub lead_ms: i64,
+    pub epochs: Option<LeaderEpochs>,
 }
 
 /// A partition that is online, as the destination of a batch.
@@ -108,6 +111,7 @@ impl Topic {
             kafka_name: record.name,
             settings: record.settings,
             lead_ms: record.lead_ms.unwrap_or(LEAD_MIN_MS),
+            epochs: record.leader_epochs,
             name,
             config,
             is_static,
@@ -145,6 +149,28 @@ impl Topic {
     pub(crate) fn queue_at(&self, partition: i32, offset: i64) -> Result<&Queue, Refusal> {
         let earlier = self.earlier(partition).iter().find(|(_, end)| offset < *end);
         earlier.map_or_else(|| self.queue(partition), |(queue, _)| Ok(queue))
+    }
+
+    /// The leader epoch of all partitions, or -1 if the topic has none.
+    pub fn leader_epoch(&self) -> i32 {
+        self.epochs.as_ref().map_or(-1, |epochs| epochs.current)
+    }
+
+    /// Refuses a client that knows another epoch. After an earlier one, it must check its position.
+    pub fn check_epoch(&self, known: i32) -> Result<(), Refusal> {
+        let current = self.leader_epoch();
+        let code = match known.cmp(&current) {
+            _ if known < 0 || current < 0 => return Ok(()),
+            Ordering::Equal => return Ok(()),
+            Ordering::Less => ResponseError::FencedLeaderEpoch,
+            Ordering::Greater => ResponseError::UnknownLeaderEpoch,
+        };
+        Err(Refusal::new(code, format!("the leader epoch is {current}, not {known}")))
+    }
+
+    /// The epoch that the master of a broker group must have to serve this topic.
+    pub(crate) fn master_epoch(&self, group: &str) -> Option<i32> {
+        self.epochs.as_ref()?.masters.get(group).copied()
     }
 
     pub fn is_removed(&self, partition: i32) -> bool {
