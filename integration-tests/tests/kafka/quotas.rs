@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use integration_tests::cluster::wait_until;
 use kafka_protocol::error::ResponseError::{
-    ClusterAuthorizationFailed, InvalidRequest, PolicyViolation, ResourceNotFound,
+    ClusterAuthorizationFailed, InvalidRequest, PolicyViolation,
 };
 use kafka_protocol::messages::*;
 use remoting::clock;

@@ -73,10 +73,8 @@ fn check_referral(
         fetch(&mut client, "b", 0) == Ok(1) && served(address) > 0
     });
     let of_master = served(master(site, 0));
-    std::thread::scope(|scope| {
-        scope.spawn(|| retry(|| site.client().produce("t", 0, plain(&[record(1)]))));
-        wait_until("the new record", || fetch(&mut client, "b", 1) == Ok(1));
-    });
+    retry(|| site.client().produce("t", 0, plain(&[record(1)])));
+    assert_eq!(fetch(&mut client, "b", 1), Ok(1));
     assert_eq!(served(master(site, 0)), of_master);
 
     slave.kill();
