@@ -96,7 +96,7 @@ fn the_acls_for_all_users_apply_to_each() {
         retry(|| user.produce("open", 0, plain(&[record(1)])));
         assert_eq!(user.produce("closed", 0, plain(&[record(1)])), Err(TopicAuthorizationFailed));
     }
-    site.shell.ok("user password * ", "secret");
+    site.shell.ok("user password *", "secret");
     assert_eq!(site.client().log_in("*", "secret"), Err(SaslAuthenticationFailed));
 
     root.delete_acls("* _ _ _:_ _").unwrap();

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use integration_tests::cluster::{self, PATIENCE, Process, wait_until};
-use integration_tests::demo::{free_ports, master_address};
+use integration_tests::demo::{GROUP, free_ports, master_address};
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::*;
 use tempfile::TempDir;
@@ -23,8 +23,12 @@ struct Diverged {
 }
 
 fn start_broker(data: &TempDir, nameserver: SocketAddr, controller: &str, name: &str) -> Process {
-    let settings =
-        [("enableControllerMode", "true"), ("controllerAddr", controller), ("haListenPort", "0")];
+    let settings = [
+        ("brokerName", GROUP),
+        ("enableControllerMode", "true"),
+        ("controllerAddr", controller),
+        ("haListenPort", "0"),
+    ];
     cluster::broker(&data.path().join(name), &nameserver.to_string(), &settings).unwrap().0
 }
 

@@ -33,21 +33,24 @@ fn two_racks() -> (Site, Process, SocketAddr) {
     (site, slave, address)
 }
 
-/// The number of records in a response, or the address to which it refers the client.
-fn fetch(client: &mut Client, rack: &str, offset: i64) -> Result<usize, SocketAddr> {
+/// The number of records in a response, or the node to which it refers the client.
+fn fetch(client: &mut Client, rack: &str, offset: i64) -> Result<usize, BrokerId> {
     let request = fetch_request("t", &[(0, offset)]).with_rack_id(text(rack));
-    let data =
-        client.call(12, &request.with_max_wait_ms(5000)).responses.remove(0).partitions.remove(0);
-    if data.preferred_read_replica.0 < 0 {
-        return Ok(decode(&data).0.len());
-    }
+    let mut response = client.call(12, &request.with_max_wait_ms(5000));
+    let data = response.responses.remove(0).partitions.remove(0);
+    let node = data.preferred_read_replica;
+    if node.0 < 0 { Ok(decode(&data).0.len()) } else { Err(node) }
+}
 
+/// The address of a node in the rack `b` that Metadata lists as in sync.
+fn follower(client: &mut Client, id: BrokerId) -> SocketAddr {
     let metadata = client.call(12, &MetadataRequest::default().with_topics(None));
-    assert!(metadata.topics[0].partitions[0].isr_nodes.contains(&data.preferred_read_replica));
-    let node =
-        metadata.brokers.iter().find(|it| it.node_id == data.preferred_read_replica).unwrap();
-    assert_eq!(node.rack.as_deref(), Some(rack));
-    Err(format!("{}:{}", node.host, node.port).parse().unwrap())
+    let topic = metadata.topics.iter().find(|it| it.name == Some(text("t"))).unwrap();
+    assert!(topic.partitions[0].isr_nodes.contains(&id));
+
+    let node = metadata.brokers.iter().find(|it| it.node_id == id).unwrap();
+    assert_eq!(node.rack.as_deref(), Some("b"));
+    format!("{}:{}", node.host, node.port).parse().unwrap()
 }
 
 /// The messages that a broker has given to consumers.
@@ -63,7 +66,8 @@ fn check_referral(
     near: SocketAddr,
 ) {
     let mut client = Client::connect(leader);
-    assert_eq!(wait_until("the referral", || fetch(&mut client, "b", 0).err()), near);
+    let node = wait_until("the referral", || fetch(&mut client, "b", 0).err());
+    assert_eq!(follower(&mut client, node), near);
     for rack in ["b", "a", "unknown", ""] {
         assert_eq!(fetch(&mut client, rack, 0), Ok(1), "{rack}");
     }

@@ -76,9 +76,9 @@ fn the_retention_is_the_same_for_kafka_clients_and_the_command_line() {
     let compacted =
         [("cleanup.policy", "compact"), ("retention.ms", "5"), ("retention.bytes", "5")];
     retry(|| client.create("keys", 1, &compacted));
-    assert_eq!(settings(&mut client, "keys", keys), ["-1", "-1"]);
+    assert_eq!(settings(&mut client, "keys", keys), ["5", "5"]);
     retry(|| client.set("keys", "cleanup.policy", "compact,delete"));
-    assert_eq!(settings(&mut client, "keys", keys), ["5", "-1"]);
+    assert_eq!(settings(&mut client, "keys", keys), ["5", "5"]);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_single_server_accepts_the_usual_definitions_and_reports_what_it_does() {
     assert_eq!(retry(|| client.create_replicated("t", 1, 3, &definition)), 1);
     assert_eq!(
         settings(&mut client, "t", definition.map(|(key, _)| key)),
-        ["1", "4194304", "false", "1000", "2.8-IV1"]
+        ["1", "16777216", "true", "1000", "2.8-IV1"]
     );
     assert_eq!(client.produce("t", 0, plain(&[record(1)])), Ok(0));
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
-use admin::ErrorKind;
 use admin::policies::UserSpec;
 use admin::users::UserChange;
 use auth::{ALL_USERS, Access, Action, Kind, Operation, Secret};
@@ -22,6 +21,7 @@ use kafka_protocol::messages::{
 use kafka_wire::Reader;
 use kafka_wire::sasl::Mechanism;
 use protocol::level::{Feature, RAISE_COMMAND};
+use protocol::reply::ReplyCode;
 
 use crate::configs::limited;
 use crate::context::{ALTER, Context};
@@ -258,9 +258,9 @@ pub(crate) async fn create_without_password(context: &Context, user: &str) -> Re
 
 /// The brokers see the cluster's credentials, so the rank of the caller is checked here.
 async fn save(context: &Context, user: &str, change: UserChange) -> Result<(), Refusal> {
-    let refuse = |error: admin::Error| match error.kind() {
-        ErrorKind::Invalid => unacceptable(error),
-        _ => error.into(),
+    let refuse = |error: admin::Error| match error.is(ReplyCode::InvalidParameter) {
+        true => unacceptable(error),
+        false => error.into(),
     };
     let plan = context.server.admin.plan_user_change(user, change).await.map_err(refuse)?;
     let is_super = context.caller.as_ref().is_some_and(|(_, principal)| principal.is_super());

@@ -10,6 +10,9 @@ use crate::heartbeats::{
 };
 use crate::messages::{Error, MemberDescription, Profile};
 
+/// The id for the partitions of a classic group, until their topic has been looked up.
+const UNKNOWN_ID: TopicId = TopicId(u128::MAX);
+
 /// Its JSON is the stored form, so the names of the fields must not change.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -53,7 +56,6 @@ pub(super) struct ClassicClient {
 /// A member's partitions of one topic, each with the epoch in which it was assigned.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Holding {
-    /// It is 0 for the partitions of a classic group, until their topic has been looked up.
     id: TopicId,
     assigned: BTreeMap<i32, i32>,
     revoking: BTreeMap<i32, i32>,
@@ -102,6 +104,8 @@ impl Member {
             held.entry(name).or_default().revoking = since_epoch(numbers);
         }
 
+        held.values_mut().for_each(|holding| holding.id = UNKNOWN_ID);
+
         Self {
             instance: profile.instance.clone(),
             client: profile.client.clone(),
@@ -118,7 +122,7 @@ impl Member {
     /// Gives the partitions of a classic group the ids of their topics. Returns whether it has any.
     pub(super) fn learn_ids(&mut self, topics: &Topics) -> bool {
         let mut has_learned = false;
-        for (name, holding) in self.held.iter_mut().filter(|it| it.1.id == TopicId::default()) {
+        for (name, holding) in self.held.iter_mut().filter(|it| it.1.id == UNKNOWN_ID) {
             if let Some(topic) = topics.get(name) {
                 holding.id = topic.id;
                 has_learned = true;

@@ -67,7 +67,7 @@ impl Applied {
             "remote.storage.enable" => {
                 return self.groups.iter().any(|group| group.is_tiered).to_string();
             }
-            "unclean.leader.election.enable" => {
+            "unclean.leader.election.enable" if !self.is_given(key) => {
                 return self.groups.iter().any(|group| group.elects_unclean).to_string();
             }
             _ => {
