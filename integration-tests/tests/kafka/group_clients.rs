@@ -56,7 +56,7 @@ fn apache_kafka_passes_the_same_checks() {
 fn consumer_groups_move_only_released_partitions() {
     let site = Site::cluster(2, 2);
 
-    check(CONSUMER, &site.shell.proxy.to_string(), CONSUMER_CHECKS);
+    check(CONSUMER, &site.shell.proxy.to_string(), &format!("{CONSUMER_CHECKS} sticky"));
 }
 
 #[test]

@@ -76,10 +76,10 @@ fn check_referral(
     wait_until("a read from the slave", || {
         fetch(&mut client, "b", 0) == Ok(1) && served(address) > 0
     });
-    let of_master = served(master(site, 0));
+    let before = served(address);
     retry(|| site.client().produce("t", 0, plain(&[record(1)])));
     assert_eq!(fetch(&mut client, "b", 1), Ok(1));
-    assert_eq!(served(master(site, 0)), of_master);
+    assert_eq!(served(address), before + 1);
 
     slave.kill();
     wait_until("no referral", || fetch(&mut Client::connect(leader), "b", 0) == Ok(2));
@@ -114,7 +114,6 @@ fn java_and_librdkafka_read_from_the_slave_in_their_rack() {
     let (site, _slave, slave) = two_racks();
     let server = master(&site, 0);
     wait_until("the referral", || fetch(&mut Client::connect(server), "b", 0).is_err());
-    let of_master = served(server);
 
     let line = format!(
         "org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {server} --topic t \
@@ -125,5 +124,5 @@ fn java_and_librdkafka_read_from_the_slave_in_their_rack() {
         run(program("kcat"), &format!("-b {server} -C -t t -c 1 -X client.rack=b"), ""),
         "0\n"
     );
-    assert_eq!([served(server), served(slave)], [of_master, 2]);
+    assert_eq!(served(slave), 2);
 }

@@ -138,8 +138,8 @@ fn kafka_configs_creates_a_user_with_a_quota_that_can_sign_in() {
         );
         std::fs::write(&file, settings).unwrap();
         let line = format!(
-            "kafka.admin.ConfigCommand --bootstrap-server {} --command-config {} --entity-type users \
-             --entity-name shop {arguments}",
+            "org.apache.kafka.tools.ConfigCommand --bootstrap-server {} --command-config {} \
+             --entity-type users --entity-name shop {arguments}",
             site.shell.proxy,
             file.display()
         );

@@ -301,7 +301,14 @@ def eager(host: Host, name: str) -> None:
 
 
 def cooperative(host: Host, name: str) -> None:
-    roll(host, name, "cooperative-sticky")
+    if host.library != "confluent":
+        roll(host, name, "cooperative-sticky")
+
+
+def sticky(host: Host, name: str) -> None:
+    """Kafka refuses this change for librdkafka's cooperative assignor."""
+    if host.library == "confluent":
+        roll(host, name, "cooperative-sticky")
 
 
 def faults(host: Host, name: str) -> None:
@@ -326,5 +333,5 @@ def faults(host: Host, name: str) -> None:
 
 
 rounds = hosts.Rounds(LIBRARIES)
-CHECKS = [uniform, ranges, static, patterns, growth, transactions, eager, cooperative, faults]
-hosts.run_checks(LIBRARIES, CHECKS)
+CHECKS = [uniform, ranges, static, patterns, growth, transactions, faults]
+hosts.run_checks(LIBRARIES, [*CHECKS, eager, cooperative, sticky])
