@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn a_topic_that_cannot_be_purged_has_no_limits() {
         for (text, expected) in [
-            ("cleanup.policy=COMPACTION retention.ms=5", Some("compaction.retention.ms")),
+            ("cleanup.policy=COMPACTION retention.ms=5", Some("compaction.retention.bytes")),
             ("message.type=LITE retention.bytes=5", Some("reserve.time")),
             ("message.type=LITE retention.ms=-1", None),
             ("message.type=FIFO retention.ms=5 retention.bytes=5", None),

@@ -49,7 +49,12 @@ mod tests {
         for (recorded, attributes, applied, left) in [
             (limits, "", "", limits),
             (limits, others, others, ""),
-            ("retention.ms=-1 retention.bytes=-1 min.insync.replicas=1", "", "", ""),
+            (
+                "retention.ms=-1 retention.bytes=-1 min.insync.replicas=1",
+                "",
+                "retention.bytes=-1",
+                "",
+            ),
             ("retention.ms=-1", "retention.unlimited=true", "retention.ms=-1", ""),
             ("retention.ms=604799999", "reserve.time=168", "retention.ms=604799999", ""),
             ("retention.ms=5", "reserve.time=168", "", "retention.ms=5"),
@@ -59,7 +64,7 @@ mod tests {
             (
                 limits,
                 "cleanup.policy=COMPACTION",
-                "cleanup.policy=compact",
+                "cleanup.policy=compact retention.ms=5 retention.bytes=6",
                 "min.insync.replicas=2",
             ),
         ] {

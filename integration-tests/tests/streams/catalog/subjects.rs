@@ -348,8 +348,8 @@ fn a_bus_over_the_topic_of_another_team_cannot_remove_its_format() {
     ));
     let before = root.ok("export", "");
 
-    let ads = root.signed_in("ads", "secret");
+    let ads = integration_tests::shell::Shell { user: Some(("ads", "secret")), ..root };
     let declaration = "channels: [{channel: 'bus:ads-view', description: x}]";
     ads.fails("apply -f -", declaration, &["Topic:orders"]);
-    assert_eq!(ads.signed_in("root", "secret").ok("export", ""), before);
+    assert_eq!(root.ok("export", ""), before);
 }
