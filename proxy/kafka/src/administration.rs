@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use auth::{Action, Kind, Operation};
-use kafka_core::context::{ByTopic, Decode, by_topic};
+use kafka_core::context::{ByTopic, Decode, by_topic, concurrently};
 use kafka_core::error::{Refusal, message, text};
 use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
@@ -30,7 +30,7 @@ use crate::configs::{self, limited};
 use crate::context::{ALTER, CREATE, Context};
 use crate::settings::Settings;
 use crate::settings::brokers::Brokers;
-use crate::topic_changes::Definition;
+use crate::topic_changes::{Definition, Loads};
 use crate::{list_offsets, topic_changes};
 
 pub(crate) struct CreateTopics {
@@ -74,9 +74,10 @@ pub(crate) async fn create_topics(
     request: CreateTopics,
 ) -> CreateTopicsResponse {
     let server = &context.server;
-    let mut response = CreateTopicsResponse::default();
-    let brokers = Brokers::read(server).await;
-    for mut definition in request.topics {
+    let CreateTopics { topics, dry_run } = request;
+    let brokers = &Brokers::read(server).await;
+    let loads = &Loads::default();
+    let create = |mut definition: Definition| async move {
         if definition.partitions == -1 {
             definition.partitions = server.config.partitions;
         }
@@ -85,10 +86,10 @@ pub(crate) async fn create_topics(
         let creating = async {
             context.authorize(Kind::Topic, &names::stored(&name)?.0, CREATE).await?;
             let brokers = brokers.as_ref().map_err(Refusal::clone)?;
-            topic_changes::create(server, brokers, &definition, request.dry_run).await
+            topic_changes::create(server, brokers, loads, &definition, dry_run).await
         };
         let created = Box::pin(creating).await;
-        if !request.dry_run {
+        if !dry_run {
             context.audit("CreateTopics", &object(&name), &created);
         }
 
@@ -104,15 +105,13 @@ pub(crate) async fn create_topics(
             result.configs = Some(entries.collect());
             result.num_partitions = definition.partitions;
             result.replication_factor = applied.replicas() as i16;
-            if !request.dry_run
-                && let Some(record) = server.topics.loader.record(&stored_topic(&name))
-            {
+            if !dry_run && let Some(record) = server.topics.loader.record(&stored_topic(&name)) {
                 result.topic_id = record.id.parse().unwrap_or_default();
             }
         }
-        response.topics.push(result);
-    }
-    response
+        result
+    };
+    CreateTopicsResponse::default().with_topics(concurrently(topics, create).await)
 }
 
 /// The name of each topic, or else its id.
@@ -141,11 +140,11 @@ pub(crate) async fn delete_topics(
         names = context.server.topics.names_by_id().await;
     }
 
-    let mut response = DeleteTopicsResponse::default();
-    for wanted in request.0 {
+    let names = &names;
+    let delete = |wanted: Result<String, u128>| async move {
         let topic = match &wanted {
             Ok(name) => deletable(context, name).await,
-            Err(id) => deletable_by_id(context, &names, *id).await,
+            Err(id) => deletable_by_id(context, names, *id).await,
         };
         let deleted = match &topic {
             Ok(topic) => topic_changes::delete(&context.server, topic).await,
@@ -155,14 +154,13 @@ pub(crate) async fn delete_topics(
         let id = format!("{:032x}", wanted.as_ref().err().unwrap_or(&0));
         let name = wanted.ok().or_else(|| Some(topic.ok()?.kafka_name.clone()));
         context.audit("DeleteTopics", &object(name.as_ref().unwrap_or(&id)), &deleted);
-        let result = DeletableTopicResult::default()
+        DeletableTopicResult::default()
             .with_name(name.map(|name| text(name).into()))
             .with_topic_id(id.parse().unwrap_or_default())
             .with_error_code(context.code(&deleted))
-            .with_error_message(message(&deleted));
-        response.responses.push(result);
-    }
-    response
+            .with_error_message(message(&deleted))
+    };
+    DeleteTopicsResponse::default().with_responses(concurrently(request.0, delete).await)
 }
 
 /// As in Kafka, a denial of `Describe` also protects a topic from its deletion.

@@ -1,6 +1,7 @@
 //! Creates, grows, changes and deletes topics on the brokers, together with their records.
 
 mod growth;
+mod loads;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +20,6 @@ use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME};
 use protocol::body::TopicConfig;
-use protocol::internal;
 use protocol::kafka::TopicRecord;
 use protocol::reply::ReplyCode;
 use remoting::clock;
@@ -32,6 +32,7 @@ use crate::settings::update::Update;
 use crate::settings::{self, Settings, has_policy};
 use crate::topics::loader::require_masters;
 pub(crate) use growth::grow;
+pub(crate) use loads::Loads;
 
 /// The time after which the lease of a failed proxy ends. A change may take half of it.
 const LEASE: Duration = Duration::from_secs(60);
@@ -53,6 +54,7 @@ pub(crate) struct Definition {
 pub(crate) async fn create(
     server: &Server,
     brokers: &Brokers,
+    loads: &Loads,
     definition: &Definition,
     dry_run: bool,
 ) -> Result<Applied, Refusal> {
@@ -79,7 +81,8 @@ pub(crate) async fn create(
         let replicas = if brokers.is_single { 1 } else { *replicas };
         let check =
             |group: &Group| group.check_replicas(replicas).and_then(|()| update.check(group));
-        let (home, group) = first_fit(by_load(server, stored).await?, brokers, check)?;
+        loads::check_absence(server, stored).await?;
+        let (home, group) = loads.choose(server, brokers, *partitions, check).await?;
 
         let id = rand::random::<u128>();
         let mut config = TopicConfig { topic_name: stored.clone(), ..TopicConfig::default() };
@@ -137,54 +140,6 @@ async fn place(
     let mut mappings = Mappings::read(server.admin.cluster(), &config.topic_name).await?;
     mappings.layout.template = config;
     add_queues(mappings, partitions, BTreeSet::from([home.name])).await
-}
-
-/// The first master whose group passes the check, or else the first refusal.
-fn first_fit(
-    masters: Vec<Master>,
-    brokers: &Brokers,
-    check: impl Fn(&Group) -> Result<(), Refusal>,
-) -> Result<(Master, &Group), Refusal> {
-    let mut first_refusal = None;
-    for master in masters {
-        let group = brokers.groups.iter().find(|group| group.name == master.name);
-        let group = group.ok_or_else(|| {
-            Refusal::unavailable(format!(
-                "the broker group {} has just started; try again",
-                master.name
-            ))
-        })?;
-        match check(group) {
-            Ok(()) => return Ok((master, group)),
-            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
-        }
-    }
-    Err(first_refusal.unwrap_or_else(|| Refusal::unavailable("no broker group has a master")))
-}
-
-/// The masters, beginning with the one in service that has the fewest queues. Fails if any has a
-/// topic with this name.
-async fn by_load(server: &Server, stored: &str) -> Result<Vec<Master>, Refusal> {
-    let cluster = server.admin.cluster();
-    let mut ranked = Vec::new();
-    for master in cluster.masters().await? {
-        let topics = cluster.topic_configs(&master.address).await?.topic_config_table;
-        if topics.contains_key(stored) {
-            let message = format!("{} already has a topic `{stored}`", master.name);
-            return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
-        }
-
-        // Each group has a topic with its own name, which is read-only while the group is drained.
-        let own = server.topics.loader.route(&master.name).await?;
-        let is_drained = !own.brokers.is_empty() && own.writable.is_empty();
-        let of_users =
-            topics.values().filter(|config| internal::contents(&config.topic_name).is_none());
-        let queues: i64 = of_users.map(|config| i64::from(config.write_queue_nums)).sum();
-        ranked.push(((is_drained, queues), master));
-    }
-
-    ranked.sort_by_key(|(load, _)| *load);
-    Ok(ranked.into_iter().map(|(_, master)| master).collect())
 }
 
 async fn add_queues(
