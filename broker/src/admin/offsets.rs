@@ -118,8 +118,8 @@ fn without_gaps(
         broker_offset = backlog.first + backlog.messages;
         pull_offset = (broker_offset - not_pulled.messages).max(consumer_offset);
     }
-    let deleted = backlog.first - consumer_offset;
-    let deleted_unread = (deleted > 0 && !topic.is_compacted).then_some(deleted);
+    let first = if topic.is_compacted { broker.store.purged(queue) } else { backlog.first };
+    let deleted_unread = Some(first - consumer_offset).filter(|deleted| *deleted > 0);
     OffsetWrapper {
         consumer_offset,
         broker_offset,

@@ -123,6 +123,9 @@ fn keep_last_administrator(context: &Context<'_>, user: &str) -> Result<(), Refu
 /// Stores a user. `named` are the parts that the request sets.
 fn put(context: &Context<'_>, user: User, named: Vec<&'static str>) -> Outcome {
     let name = user.name.clone();
+    // Otherwise it could count as the last administrator, although it cannot sign in.
+    let status = if name == ALL_USERS { UserStatus::Disable } else { user.status };
+    let user = User { status, ..user };
     sessions::end_for_change(context.broker, &name, Some(&user))?;
     let content = Content::of_user(&context.broker.state, user);
     let change = Change { named, ..Change::new(Kind::User, &name, Some(content)) };
@@ -277,7 +280,7 @@ fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
 
 /// Refuses a team every other name than its own, so that the answer does not show which users exist.
 fn may_see(context: &Context<'_>, user: &str) -> Result<(), Refusal> {
-    if sight(context).user(user) {
+    if user == ALL_USERS || sight(context).user(user) {
         return Ok(());
     }
     let remark = "you have no permission to see other users; that needs Get on the cluster";

@@ -493,7 +493,7 @@ fn replication_of(report: &BrokerReport) -> Option<Finding> {
 
 /// Whether a setting is expected to differ between the brokers of a cluster.
 fn is_per_broker(key: &str) -> bool {
-    const PER_BROKER: [&str; 9] = [
+    const PER_BROKER: [&str; 11] = [
         "brokerName",
         "brokerId",
         "brokerRole",
@@ -503,6 +503,8 @@ fn is_per_broker(key: &str) -> bool {
         "rocketmqHome",
         "brokerConfigPath",
         "messageStorePlugIn",
+        "kafkaRack",
+        "kafkaAdvertisedAddress",
     ];
     PER_BROKER.contains(&key)
         || key.starts_with("brokerIP")

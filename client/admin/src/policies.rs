@@ -143,14 +143,19 @@ impl UserAccount {
     }
 
     /// Decides as a broker does on a request of this user that comes from `source`. `resource` has a stored name.
+    /// `for_all` are the entries of the user `*`.
     pub(crate) fn decide(
         &self,
+        for_all: &[UserPolicyEntry],
         resource: Named<'_>,
         action: Action,
         source: IpAddr,
     ) -> PermissionDecision {
         let mut acl = acl_of(&self.name, &self.policies);
         self.roles.iter().for_each(|role| acl.extend(role.policy().entries));
+        let mut for_all = Vec::from_iter(for_all.iter().map(UserPolicyEntry::stored));
+        for_all.retain(auth::Entry::is_of_kafka);
+        acl.extend(for_all.clone());
         let is_super = self.super_user || self.roles.iter().any(|it| it.name == ADMIN);
 
         let permissions = Permissions::new(&acl.policies);
@@ -165,9 +170,12 @@ impl UserAccount {
         };
         let shared =
             entry.as_ref().filter(|it| !self.policies.contains(it)).map(UserPolicyEntry::stored);
-        let role = shared
-            .and_then(|entry| self.roles.iter().find(|it| it.policy().entries.contains(&entry)));
-        PermissionDecision { allowed, reason, entry, role: role.map(|it| it.name.clone()) }
+        let role = shared.and_then(|entry| {
+            let role = self.roles.iter().find(|it| it.policy().entries.contains(&entry));
+            let all = || for_all.contains(&entry).then_some(auth::ALL_USERS);
+            role.map(|role| role.name.as_str()).or_else(all).map(str::to_owned)
+        });
+        PermissionDecision { allowed, reason, entry, role }
     }
 }
 

@@ -313,7 +313,9 @@ impl StoredUser {
             Kind::Topic => auth::copies::resource_of(name),
             _ => Named { kind, name },
         };
-        let decide = |name: &str| account.decide(Named { kind, name }, action, source);
+        let for_all = self.admin.stored_user(auth::ALL_USERS).await?;
+        let for_all = for_all.accounts().next().map_or(&[][..], |all| &all.policies);
+        let decide = |name: &str| account.decide(for_all, Named { kind, name }, action, source);
         let decision = decide(&auth::stored_name(kind, name));
 
         // Only an entry for one of the two topics with this name makes it necessary to ask which of them exists.

@@ -99,6 +99,17 @@ fn the_acls_for_all_users_apply_to_each() {
     site.shell.ok("user password *", "secret");
     assert_eq!(site.client().log_in("*", "secret"), Err(SaslAuthenticationFailed));
 
+    assert!(allows(&site, "Topic:open", "Pub") && !allows(&site, "Topic:closed", "Pub"));
+    site.shell.ok("user update * --enabled true --admin true", "");
+    assert!(!site.shell.run("user update root --admin false --yes", "").status.success());
+    site.shell.ok("user update * --admin false --yes", "");
+
+    let file = site.data.path().join("export.yaml");
+    site.shell.ok(&format!("export --out {}", file.display()), "");
+    let other = secured_with(&[], &["ann", "later"]);
+    other.shell.ok(&format!("apply -f {} --yes", file.display()), "");
+    assert!(allows(&other, "Topic:open", "Pub") && !allows(&other, "Topic:closed", "Pub"));
+
     root.delete_acls("* _ _ _:_ _").unwrap();
     assert_eq!(users[1].produce("open", 0, plain(&[record(1)])), Err(TopicAuthorizationFailed));
 }

@@ -23,7 +23,7 @@ fn partitions_spread_over_a_new_group_with_their_offsets() {
     for command in ["cluster balance --dry-run", "cluster balance"] {
         let printed = integration_tests::shell::printed(&site.shell.run(command, ""));
         assert_eq!(printed.matches("from broker-0 to broker-1").count(), 2, "{printed}");
-        assert!(!printed.contains("prices"), "{printed}");
+        assert!(printed.contains("a.t") && !printed.contains("prices"), "{printed}");
     }
     site.wait_for_text("cluster balance", "are balanced");
 

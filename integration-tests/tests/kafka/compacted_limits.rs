@@ -1,6 +1,7 @@
 //! The limits of topics with `cleanup.policy=compact,delete`.
 
 use integration_tests::cluster::wait_until;
+use kafka_protocol::error::ResponseError::OffsetOutOfRange;
 use protocol::kafka::batch::Record;
 
 use crate::client::{Client, plain, record, retry};
@@ -12,7 +13,11 @@ fn write(client: &mut Client, topic: &str, key: &str) {
 }
 
 fn keys(client: &mut Client, topic: &str) -> String {
-    let records = retry(|| client.read(topic, 0, 0)).into_iter();
+    let read = || {
+        let first = client.offset(topic, 0, -2).ok()?;
+        client.read(topic, 0, first).ok()
+    };
+    let records = wait_until("the records", read).into_iter();
     let mut keys = Vec::from_iter(records.map(|it| it.key.unwrap()[0]));
     keys.dedup();
     String::from_utf8(keys).unwrap()
@@ -35,6 +40,7 @@ fn a_size_deletes_the_oldest_keys_and_does_not_count_replaced_values() {
         "abcde".split_inclusive(|_| true).for_each(|key| write(client, topic, key));
     }
     wait_until("the limit", || keys(client, "new") == "cde");
+    assert_eq!(client.read("new", 0, 1), Err(OffsetOutOfRange));
     assert_eq!([keys(client, "hot"), keys(client, "kept")], ["ab", "abcde"]);
 
     retry(|| client.edit("kept", "cleanup.policy", 2, "delete"));

@@ -14,13 +14,13 @@ use futures_util::future::{BoxFuture, select_all};
 use protocol::body::scaling::Phase;
 use protocol::header::Empty;
 use protocol::header::pull::{PullMessage, WANTS_BATCHES};
-use protocol::perm;
 use protocol::read_queues::{
     BATCHES_FIELD, BYTES_MAX, CLIENT_FIELD, CONSUMER_FIELD, EPOCH_FIELD, QueueRead, QueueResult,
     ReadQueues, WAIT_MAX_MS,
 };
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::whole_batch;
+use protocol::{internal, perm};
 use remoting::outbox::{Chunk, Outbox};
 use store::{Access, Limits, QueueRef, Read, Status};
 
@@ -288,8 +288,9 @@ impl Reader {
             }
             Some(_) if access == Access::Cached => return Ok(None),
             Some(whole) => whole.min_offset()?,
-            // Compaction leaves gaps, and invalidates no offset.
-            None if topic.is_compacted => 0,
+            // Compaction leaves gaps, and invalidates no offset. The limits of a user's topic do.
+            None if topic.is_compacted && internal::contents(&topic.name).is_some() => 0,
+            None if topic.is_compacted => broker.store.purged(queue),
             None => readable.min_offset(),
         };
 

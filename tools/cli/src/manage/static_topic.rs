@@ -7,9 +7,9 @@ use admin::topics::TopicSpec;
 use clap_complete::engine::ArgValueCompleter;
 
 use super::common::{Common, Output};
-use crate::complete;
 use crate::failure::Failure;
 use crate::terminal::notice;
+use crate::{complete, names};
 
 #[derive(Debug, clap::Args)]
 pub struct MoveArgs {
@@ -76,9 +76,13 @@ pub(super) async fn run(
 pub(super) async fn balance(admin: &Admin, common: &Common) -> Result<Output, Failure> {
     admin.cluster().require_one_cluster(None).await?;
     let mut lines = Vec::new();
-    for plan in admin.plan_balance().await? {
+    let plans = admin.plan_balance().await?;
+    names::look_up(admin.cluster(), plans.iter().map(|plan| &plan.topic)).await;
+    for plan in plans {
         lines.push(match common.dry_run {
-            true => format!("would have moved {}: {}", plan.topic, describe(&plan.moves)),
+            true => {
+                format!("would have moved {}: {}", names::shown(&plan.topic), describe(&plan.moves))
+            }
             false => apply(plan).await?,
         });
     }
@@ -91,7 +95,7 @@ pub(super) async fn balance(admin: &Admin, common: &Common) -> Result<Output, Fa
 }
 
 async fn apply(plan: MovePlan) -> Result<String, Failure> {
-    let topic = plan.topic.clone();
+    let topic = names::shown(&plan.topic);
     let moves = plan.apply().await.inspect_err(|_| {
         notice("a queue whose move is incomplete accepts no messages; repeat the command to complete it");
     })?;

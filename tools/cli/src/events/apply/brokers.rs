@@ -11,6 +11,7 @@ use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
 use api_types::apply;
 use api_types::dependents::InUse;
+use auth::{ALL_USERS, Secret};
 use events::unknown;
 use protocol::attributes::RESERVE_TIME;
 use schemars::JsonSchema;
@@ -123,10 +124,15 @@ impl BrokerChanges {
         let with_retention = desired.topics.iter().filter(|(_, topic)| topic.retention.is_some());
         let explicit = Vec::from_iter(with_retention.map(|(name, _)| name.clone()));
 
-        let passwords = files.passwords()?;
+        let mut passwords = files.passwords()?;
         let mut plan = names::plan_import(admin, desired, options, &keeps).await?;
         plan.warnings.iter().for_each(|warning| notice(warning));
         warn_of_reserve_times(&plan, &explicit);
+        // Nobody signs in as this user, and its denials must not wait for a password.
+        if plan.desired.users.contains_key(ALL_USERS) && !plan.current.users.contains_key(ALL_USERS)
+        {
+            passwords.extend(Secret::random().map(|unused| (ALL_USERS.to_owned(), unused)));
+        }
         let passwords = Box::pin(admin.plan_passwords(&passwords)).await?;
         for name in skipped_users(&plan, &passwords) {
             notice(&format!(
