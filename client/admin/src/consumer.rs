@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use protocol::body::{GroupRetryPolicy, GroupRetryPolicyType, SubscriptionGroupConfig};
+use protocol::body::{
+    BatchAckEntry, BatchAckMessageRequestBody, GroupRetryPolicy, GroupRetryPolicyType,
+    SubscriptionGroupConfig,
+};
 use protocol::frame::Command;
 use protocol::header::pop::{
     AckMessage, ChangeInvisibleTime, JoinBroadcast, LeaveBroadcast, Notification,
-    NotificationReply, PopMessage, PopMessageReply,
+    NotificationReply, PopMessage, PopMessageReply, STALE_COUNT_FIELD,
 };
 use protocol::header::send::ConsumerSendMsgBack;
+use protocol::json::{self, Dialect};
 use protocol::ordering;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
@@ -26,6 +30,8 @@ use crate::pull::has_tag;
 
 /// The most messages that a broker returns for one pop.
 pub const POP_MAX: usize = 32;
+/// The most offsets that one entry of a batch acknowledgement spans. Each takes a bit.
+const ACK_SPAN_MAX: usize = 1 << 16;
 
 /// A member of a consumer group. A new group starts at the first message of the topic.
 #[derive(Debug, Clone)]
@@ -63,6 +69,13 @@ pub struct Delivery {
     retry_flag: &'static str,
     /// The receipt handle, which changes with each renewal.
     handle: String,
+}
+
+impl Delivery {
+    /// The handle without its last field, which is the offset.
+    fn pop(&self) -> Option<&str> {
+        self.handle.rsplit_once(' ').map(|(pop, _)| pop)
+    }
 }
 
 /// The fate of a message that could not be processed.
@@ -313,6 +326,58 @@ impl Consumer {
             lite_topic: None,
         };
         self.cluster.ask(&delivery.broker.address, &request).await.map(drop)
+    }
+
+    /// Acknowledges messages of one broker, in one request if possible.
+    pub async fn acknowledge_all(&self, deliveries: &[Delivery]) -> Result<(), Error> {
+        if let [first, _, ..] = deliveries
+            && let Some(acks) = self.batch_of(deliveries)
+        {
+            let Master { name, address } = &first.broker;
+            let body = BatchAckMessageRequestBody { acks, broker_name: Some(name.clone()) };
+            let body = json::write(&body, Dialect::Standard);
+            match self.cluster.plain(address, RequestCode::BatchAckMessage, body).await {
+                Ok(reply) if reply.fields.get(STALE_COUNT_FIELD).is_none() => return Ok(()),
+                // A single acknowledgement gives the reason.
+                Ok(_) => {}
+                Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => {}
+                Err(error) => return Err(error),
+            }
+        }
+
+        for delivery in deliveries {
+            self.acknowledge(delivery).await?;
+        }
+        Ok(())
+    }
+
+    /// One entry for each run of messages whose handles differ only in their offsets.
+    fn batch_of(&self, deliveries: &[Delivery]) -> Option<Vec<BatchAckEntry>> {
+        let entry = |run: &[Delivery]| {
+            let mut fields = run[0].handle.split(' ').map(|field| field.parse::<i64>().ok());
+            let mut next = || fields.next().flatten();
+            let (start_offset, pop_time, invisible_time) = (next()?, next()?, next()?);
+
+            let mut bit_set = Vec::new();
+            for delivery in run {
+                let bit = usize::try_from(delivery.offset.checked_sub(start_offset)?).ok();
+                let bit = bit.filter(|bit| *bit < ACK_SPAN_MAX)?;
+                bit_set.resize(bit_set.len().max(bit / 8 + 1), 0);
+                bit_set[bit / 8] |= 1 << (bit % 8);
+            }
+            Some(BatchAckEntry {
+                bit_set,
+                consumer_group: self.group.group_name.clone(),
+                invisible_time,
+                pop_time,
+                queue_id: run[0].queue,
+                retry: run[0].retry_flag.to_owned(),
+                revive_queue_id: next()?.try_into().ok()?,
+                start_offset,
+                topic: self.topic.clone(),
+            })
+        };
+        deliveries.chunk_by(|one, other| one.pop() == other.pop()).map(entry).collect()
     }
 
     /// Hides a message for another invisible time.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::append::{self, GroupEntry};
 use protocol::attributes::{KEY_PARTITIONER, is_compacted};
 use protocol::dedup::{FIRST_IDS_FIELD, ID_SEPARATOR};
 use protocol::fields::Fields;
@@ -128,7 +129,34 @@ impl Cluster {
         if marks.is_checked {
             protocol::enforcement::mark(&mut request);
         }
-        let mut reply = self.call(&to.address, remoting::sender::named(request)).await?;
+        let (status, reply) = self.store(&to.address, request).await?;
+        let first_ids = reply.fields.get(FIRST_IDS_FIELD).into_iter();
+        let first_ids =
+            first_ids.flat_map(|ids| ids.split(ID_SEPARATOR)).map(str::to_owned).collect();
+        let reply = reply.fields.read().map_err(|error| Error::unreadable(&to.address, error))?;
+        Ok(Sent { status, reply, first_ids })
+    }
+
+    /// Stores messages in several queues of the broker group of `to`, all or none. Returns the [`Sent::status`].
+    pub async fn append(
+        &self,
+        to: &BrokerQueue,
+        messages: &[GroupEntry<'_>],
+        now_ms: i64,
+    ) -> Result<&'static str, Error> {
+        let request = append::request(&to.queue.broker_name, None, messages, now_ms);
+        let request = request.map_err(|error| Error::Invalid(error.to_string()))?;
+        Ok(self.store(&to.address, request).await?.0)
+    }
+
+    /// Returns the [`Sent::status`] and the reply, if the broker has stored the messages of the request.
+    async fn store(
+        &self,
+        address: &str,
+        request: Command<'static>,
+    ) -> Result<(&'static str, Command<'static>), Error> {
+        let code = request.code;
+        let mut reply = self.call(address, remoting::sender::named(request)).await?;
         // The cluster's own credentials get this code for a spent rate, and users get the other.
         if reply.code == ReplyCode::FlowControl.to_wire() {
             reply.code = ReplyCode::SystemBusy.to_wire();
@@ -142,13 +170,8 @@ impl Cluster {
         if status != SEND_OK {
             reply.code = ReplyCode::Success.to_wire();
         }
-        let reply = pool::successful(reply);
-        let reply = reply.map_err(|failed| Error::of(&to.address, code.to_wire(), failed))?;
-        let first_ids = reply.fields.get(FIRST_IDS_FIELD).into_iter();
-        let first_ids =
-            first_ids.flat_map(|ids| ids.split(ID_SEPARATOR)).map(str::to_owned).collect();
-        let reply = reply.fields.read().map_err(|error| Error::unreadable(&to.address, error))?;
-        Ok(Sent { status, reply, first_ids })
+        let reply = pool::successful(reply).map_err(|failed| Error::of(address, code, failed))?;
+        Ok((status, reply))
     }
 }
 

@@ -188,6 +188,53 @@ fn stored_messages_are_printed_in_the_order_of_time_across_queues_and_brokers() 
 }
 
 #[test]
+fn keyed_and_delayed_lines_are_stored_once_and_a_refusal_leaves_the_first_ones() {
+    let (_server, shell) = start(&[("maxMessageSize", "1000")]);
+    let lines = |numbers: std::ops::Range<u32>| -> String {
+        numbers.map(|number| format!("k{}:{number}\n", number % 7)).collect()
+    };
+    let numbers = |printed: Vec<String>| -> Vec<u32> {
+        printed.iter().map(|body| body.parse().unwrap()).collect()
+    };
+    let by_key = |mut numbers: Vec<u32>| {
+        numbers.sort_by_key(|number| number % 7);
+        numbers
+    };
+
+    // The first message creates the topic.
+    let input = format!("{}k0:{}\n{}", lines(0..3000), "9".repeat(2000), lines(3000..3010));
+    shell.fails("pub keyed --key-separator : --order-by-key", &input, &["after 3000 messages"]);
+    let expected = by_key(Vec::from_iter(0..3000));
+    assert_eq!(by_key(numbers(shell.read("keyed"))), expected);
+
+    for (group, flags) in [("plain", ""), ("ordered", " --ordered true")] {
+        shell.ok(&format!("group create {group}{flags}"), "");
+        let consume = format!("sub keyed --group {group} --no-follow");
+        let printed = shell.ok(&format!("{consume} --limit 45"), "") + &shell.ok(&consume, "");
+        let mut consumed = numbers(printed.lines().map(str::to_owned).collect());
+        if group == "plain" {
+            consumed.sort_unstable();
+        }
+        assert_eq!(by_key(consumed), expected, "{group}");
+        let lags = column(&shell, &format!("group lag {group}"), "lag");
+        assert!(lags.as_array().unwrap().iter().all(|lag| lag == 0), "{lags}");
+    }
+
+    shell.ok("pub later --delay 1h", &lines(0..500));
+    shell.ok("pub later --key-separator : --delay 1s", &lines(500..1000));
+    let mut due = numbers(shell.wait_for("later", 500));
+    due.sort_unstable();
+    assert_eq!(due, Vec::from_iter(500..1000));
+
+    shell.ok("topic create once --dedup-window 10m", "");
+    let stored = shell.ok("sub keyed --since start --no-follow -o json", "");
+    for _ in 0..2 {
+        shell.ok("pub once --input json --keep-ids", &stored);
+    }
+    assert_eq!(shell.read("once").len(), 3000);
+}
+
+#[test]
 fn people_see_the_queues_and_the_settings_of_a_topic_in_one_answer() {
     let (_server, shell) = start(&[]);
     wait_until("the broker", || shell.run("topic create t --kind fifo", "").status.success());

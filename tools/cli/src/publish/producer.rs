@@ -1,6 +1,8 @@
 //! Sends the messages of `ferromq pub` in batches, and retries while a broker is busy or fails over.
 
-use std::collections::BTreeSet;
+mod appends;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use admin::cluster::{BrokerQueue, Cluster, queues};
@@ -23,6 +25,7 @@ use crate::names;
 use crate::outage::Outage;
 use crate::target::Target;
 use crate::terminal::notice;
+use appends::Appended;
 
 /// The maximum number of messages and of bytes in one send request. The size is well below a broker's limit.
 pub(super) const BATCH_MESSAGES_MAX: usize = 1024;
@@ -46,6 +49,8 @@ pub(super) struct Outgoing {
     queue: Queue,
     /// A broker reads the properties that delay or place a message, and its flags, only from a single send.
     is_single: bool,
+    /// A group append stores it as a single send would.
+    can_be_appended: bool,
 }
 
 /// The queue that a message must go to.
@@ -89,6 +94,8 @@ pub(super) struct Producer<'c> {
     next: usize,
     ids: UniqueIds,
     batch_messages_max: usize,
+    /// By address, whether a broker may get group appends. It is checked again with the route.
+    takes_appends: BTreeMap<String, bool>,
     pub(super) is_stream: bool,
     /// The number of stored messages.
     pub(super) sent: u64,
@@ -116,6 +123,7 @@ impl<'c> Producer<'c> {
             creators: BTreeSet::new(),
             ids: ids(now),
             batch_messages_max: if is_retry { 1 } else { BATCH_MESSAGES_MAX },
+            takes_appends: BTreeMap::new(),
             is_stream: false,
             sent: 0,
             unconfirmed: 0,
@@ -178,15 +186,17 @@ impl<'c> Producer<'c> {
             Some(Err(_)) => Queue::OfKey,
             Some(Ok(None)) | None => by_origin.or_else(by_key).unwrap_or(Queue::Any),
         };
-        let placing = [name::TIMER_DELAY_MS, name::LITE_TOPIC, name::PRIORITY];
-        let is_single = placing.iter().any(|name| given.contains_key(*name))
-            || send_flags(&properties, &body) != 0
-            || queue == Queue::OfKey;
-        Outgoing { id, body, properties, queue, is_single }
+        let can_be_appended = !given.contains_key(name::LITE_TOPIC)
+            && !given.contains_key(name::PRIORITY)
+            && send_flags(&properties, &body) == 0
+            && queue != Queue::OfKey;
+        let is_single = !can_be_appended || given.contains_key(name::TIMER_DELAY_MS);
+        Outgoing { id, body, properties, queue, is_single, can_be_appended }
     }
 
     /// Sends messages in their order, so that after an error exactly the first [`Self::sent`] of them are stored.
     pub(super) async fn send_all(&mut self, mut rest: &[Outgoing]) -> Result<()> {
+        let mut appends = true;
         while let Some(first) = rest.first() {
             let mut bytes = 0;
             let fits = |it: &&Outgoing| {
@@ -194,6 +204,16 @@ impl<'c> Producer<'c> {
                 !it.is_single && it.queue == first.queue && bytes <= BATCH_BYTES_MAX
             };
             let count = rest.iter().take(self.batch_messages_max).take_while(fits).count().max(1);
+            if appends && count < rest.len() {
+                match Box::pin(self.append(rest, count)).await {
+                    Appended::Stored(count) => {
+                        rest = &rest[count..];
+                        continue;
+                    }
+                    Appended::NotTried => {}
+                    Appended::Failed => appends = false,
+                }
+            }
             match self.send(&rest[..count]).await {
                 Ok(_) => rest = &rest[count..],
                 // A broker's message size limit applies to a batch as a whole, so retry with a smaller batch.
@@ -238,12 +258,7 @@ impl<'c> Producer<'c> {
             };
             match sending.await {
                 Ok((broker_queue, sent @ Sent { status, .. })) => {
-                    if status != SEND_OK {
-                        if self.unconfirmed == 0 {
-                            notice(&format!("{} answered {status}", broker_queue.address));
-                        }
-                        self.unconfirmed += messages.len();
-                    }
+                    self.count_stored(&broker_queue, status, messages.len());
                     outage.end(&subject);
                     if self.is_new && self.creators.insert(broker_queue.address.clone()) {
                         names::name_new_topic(&self.cluster, &broker_queue.address, self.topic)
@@ -259,7 +274,6 @@ impl<'c> Producer<'c> {
                             }
                         ));
                     }
-                    self.sent += messages.len() as u64;
                     return Ok(sent);
                 }
                 Err(error) if error.is(ReplyCode::NeedsProxy) && self.target.is_some() => {
@@ -286,6 +300,16 @@ impl<'c> Producer<'c> {
                 }
             }
         }
+    }
+
+    fn count_stored(&mut self, to: &BrokerQueue, status: &str, messages: usize) {
+        if status != SEND_OK {
+            if self.unconfirmed == 0 {
+                notice(&format!("{} answered {status}", to.address));
+            }
+            self.unconfirmed += messages;
+        }
+        self.sent += messages as u64;
     }
 
     /// Sends all further messages through a proxy.
@@ -337,6 +361,7 @@ impl<'c> Producer<'c> {
             self.available = found;
             self.placement = placement.or_else(|| self.placement.take());
         }
+        self.takes_appends.clear();
         self.route_read = clock::instant();
     }
 }

@@ -1,6 +1,6 @@
 //! `ferromq sub --group`: consumes as a member of a group. A message is acknowledged only after it has been processed.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use admin::Error;
 use admin::cluster::Master;
 use admin::consumer::{Consumer, Delivery, Failed, POP_MAX};
 use admin::message::Message;
+use admin::text::counted;
 use anyhow::{Context as _, Result, bail};
 use futures_util::StreamExt as _;
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -34,6 +35,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const ROUTE_PERIOD: Duration = Duration::from_secs(20);
 /// How long the acknowledgement of a message waits for its broker. No other message is processed meanwhile.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
+/// How long after a pop its printed messages wait for the others, so that one request acknowledges all.
+const LINGER: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Options<'a> {
@@ -59,8 +62,10 @@ struct Member<'a> {
     options: &'a Options<'a>,
     pipe: Option<&'a Pipe>,
     interrupts: Interrupts,
-    /// The popped messages that are not acknowledged. The first one is being processed.
-    held: VecDeque<Delivery>,
+    /// The popped messages that are not acknowledged.
+    held: Vec<Delivery>,
+    /// The number of held messages that have been processed. The next one is being processed.
+    done: usize,
     renewed: Instant,
     /// The number of messages until the command ends.
     left: u64,
@@ -79,7 +84,8 @@ pub(super) async fn run(
         options,
         pipe: pipe.as_ref(),
         interrupts: Interrupts::handle()?,
-        held: VecDeque::new(),
+        held: Vec::new(),
+        done: 0,
         renewed: clock::instant(),
         left: options.limit,
         outages: BTreeMap::new(),
@@ -154,7 +160,7 @@ impl Member<'_> {
         let batch = if self.options.exec.is_some() { 1 } else { POP_MAX as u64 };
         self.renewed = clock::instant();
         let popped = self.consumer.pop(broker, batch.min(self.left) as usize).await?;
-        self.held = popped.deliveries.into();
+        self.held = popped.deliveries;
         if let Some(mut outage) = self.outages.remove(&broker.name) {
             outage.end(&broker.name);
         }
@@ -166,52 +172,79 @@ impl Member<'_> {
     }
 
     async fn process_held(&mut self, out: &mut dyn Write) -> Result<()> {
-        while let Some(delivery) = self.held.front() {
+        let processed = self.process_each(out).await;
+        let acknowledged = self.acknowledge(out).await;
+        processed.and(acknowledged)
+    }
+
+    async fn acknowledge(&mut self, out: &mut dyn Write) -> Result<()> {
+        // A pipe's reader has taken every message that counts as processed.
+        if self.pipe.is_none() {
+            out.flush().context("cannot print the message")?;
+        }
+        self.settle(None).await
+    }
+
+    async fn process_each(&mut self, out: &mut dyn Write) -> Result<()> {
+        while let Some(delivery) = self.held.get(self.done) {
             let broker = delivery.broker.name.clone();
             let attempt = delivery.attempt;
-            let mut result = Processed::Done;
-            let mut id = String::new();
+            let mut failure = None;
             for message in self.consumer.messages(delivery)? {
                 if self.left == 0 {
                     return Ok(());
                 }
-                (result, id) = (self.process(&message, &broker, attempt, out).await?, message.id());
-                self.left -= 1;
-                if !matches!(result, Processed::Done) {
-                    break;
+                let processed = self.process(&message, &broker, attempt, out).await?;
+                self.left = self.left.saturating_sub(1);
+                match processed {
+                    Processed::Done => continue,
+                    Processed::Failed(reason) => failure = Some((message.id(), reason)),
+                    Processed::Stopped => {
+                        self.left = 0;
+                        return Ok(());
+                    }
                 }
+                break;
             }
-            if matches!(result, Processed::Stopped) {
-                self.left = 0;
-                return Ok(());
-            }
+
             // The list is empty if the message has gone to another member in the meantime.
-            let Some(delivery) = self.held.pop_front() else { break };
-            if let Err(error) = self.settle(delivery, &id, &result).await {
-                let text = format!("cannot settle the message {id}, so it may be delivered again");
-                if !self.options.follows || !is_passing(&error) {
-                    return Err(error).context(text);
-                }
-                notice(&format!("{text}: {error}"));
-                self.release().await;
+            self.done = self.held.len().min(self.done + 1);
+            if let Some((id, reason)) = failure {
+                self.settle(Some((&id, &reason))).await?;
+            } else if self.renewed.elapsed() > LINGER {
+                self.acknowledge(out).await?;
             }
         }
         Ok(())
     }
 
-    /// Acknowledges a message or schedules its retry. It waits for a broker that restarts, because otherwise the message
-    /// would come twice, and the other held messages would stay hidden for their invisible time.
-    async fn settle(
+    /// Acknowledges the processed messages. With the id and the reason of a failure, it schedules a retry instead. Only
+    /// a command can fail, and it gets one message at a time.
+    async fn settle(&mut self, failure: Option<(&str, &str)>) -> Result<()> {
+        let deliveries = Vec::from_iter(self.held.drain(..std::mem::take(&mut self.done)));
+        let count = counted(deliveries.len(), "message");
+        let Err(error) = self.settle_patiently(deliveries, failure).await else { return Ok(()) };
+        let text = format!("cannot settle {count}, which may be delivered again");
+        if !self.options.follows || !is_passing(&error) {
+            return Err(error).context(text);
+        }
+        notice(&format!("{text}: {error}"));
+        self.release().await;
+        Ok(())
+    }
+
+    /// Waits for a broker that restarts, because otherwise the messages would come twice, and the other held messages
+    /// would stay hidden for their invisible time.
+    async fn settle_patiently(
         &mut self,
-        mut delivery: Delivery,
-        id: &str,
-        result: &Processed,
+        mut deliveries: Vec<Delivery>,
+        failure: Option<(&str, &str)>,
     ) -> Result<(), Error> {
         let begun = clock::instant();
         loop {
-            let settled = match result {
-                Processed::Failed(reason) => self.fail(&mut delivery, id, reason).await,
-                _ => self.consumer.acknowledge(&delivery).await,
+            let settled = match (failure, &mut deliveries[..]) {
+                (Some((id, reason)), [delivery]) => self.fail(delivery, id, reason).await,
+                (_, deliveries) => self.consumer.acknowledge_all(deliveries).await,
             };
             let may_wait = self.options.follows && begun.elapsed() < SETTLE_MAX;
             let error = match settled {
@@ -219,7 +252,7 @@ impl Member<'_> {
                 settled => return settled,
             };
 
-            self.report(&delivery.broker, &error);
+            self.report(&deliveries[0].broker, &error);
             tokio::select! {
                 () = tokio::time::sleep(RETRY) => {}
                 () = self.interrupts.next() => {
@@ -229,8 +262,8 @@ impl Member<'_> {
             }
             // The broker group may have a new master.
             let brokers = self.consumer.brokers().await.unwrap_or_default();
-            if let Some(master) = brokers.iter().find(|it| it.name == delivery.broker.name) {
-                let all = self.held.iter_mut().chain([&mut delivery]);
+            if let Some(master) = brokers.iter().find(|it| it.name == deliveries[0].broker.name) {
+                let all = self.held.iter_mut().chain(&mut deliveries);
                 all.for_each(|it| it.broker.clone_from(master));
             }
         }
@@ -247,14 +280,11 @@ impl Member<'_> {
         let pipe = self.pipe;
         let Some(script) = exec else {
             let line = shape.line(self.options.viewer, message, broker, Some(attempt))?;
-            let print = async {
-                match pipe {
-                    Some(pipe) => pipe.write(out, &line).await,
-                    None => out.write_all(&line).and_then(|()| out.flush()),
-                }
+            let printed = match pipe {
+                Some(pipe) => self.hand_over(pipe.write(out, &line)).await?,
+                None => self.renewing(async { out.write_all(&line) }).await,
             };
-            let printed = self.renewing(print).await.transpose();
-            let printed = printed.context("cannot print the message")?;
+            let printed = printed.transpose().context("cannot print the message")?;
             return Ok(printed.map_or(Processed::Stopped, |()| Processed::Done));
         };
         let mut run = match Run::start(script, message, group, broker, attempt) {
@@ -281,6 +311,22 @@ impl Member<'_> {
             }
             _ => Ok(Processed::Failed(reason)),
         }
+    }
+
+    /// Like [`Self::renewing`], for a write to a pipe. A slow reader does not delay the acknowledgement of earlier lines.
+    async fn hand_over<T>(&mut self, write: impl Future<Output = T>) -> Result<Option<T>> {
+        let mut write = pin!(write);
+        if self.done > 0 {
+            let rest = LINGER.saturating_sub(self.renewed.elapsed());
+            if let Ok(written) = tokio::time::timeout(rest, &mut write).await {
+                return Ok(Some(written));
+            }
+            self.settle(None).await?;
+            if self.left == 0 {
+                return Ok(None);
+            }
+        }
+        Ok(self.renewing(write).await)
     }
 
     /// Runs `work` and keeps the held messages hidden. Returns `None` if a signal interrupts it.
@@ -323,6 +369,7 @@ impl Member<'_> {
 
     /// Returns the held messages to the group. If this fails, they return when their invisible time ends.
     async fn release(&mut self) {
+        self.done = 0;
         join_all(self.held.drain(..).map(|it| self.consumer.release(it))).await;
     }
 }
