@@ -5,11 +5,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -42,6 +41,7 @@ static HAS_NAMESPACES: LazyLock<bool> = LazyLock::new(|| {
 pub struct Pods {
     pub all: Vec<Pod>,
     _folder: TempDir,
+    _reservation: TcpListener,
 }
 
 /// One pod, which may be stopped and started again as often as one likes.
@@ -65,7 +65,7 @@ impl Pods {
     pub fn start(secrets: Option<&Path>) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let objects = objects()?;
-        let net = network();
+        let (net, reservation) = network()?;
         let mut pods = Vec::new();
         for (at, owner) in objects.iter().filter(|it| !it["spec"]["template"].is_null()).enumerate()
         {
@@ -88,7 +88,7 @@ impl Pods {
         for pod in &mut all {
             pod.start()?;
         }
-        Ok(Self { all, _folder: folder })
+        Ok(Self { all, _folder: folder, _reservation: reservation })
     }
 
     /// Starts the services of the Compose file, each once, with the folder that `FERROMQ_SECRETS` would name.
@@ -96,7 +96,7 @@ impl Pods {
         let folder = tempfile::tempdir()?;
         let file = documents(&workspace().join("deploy/compose.yaml"))?;
         let services = file[0]["services"].as_object().context("there are no services")?;
-        let net = network();
+        let (net, reservation) = network()?;
         let names: Vec<(&String, String)> = services
             .keys()
             .enumerate()
@@ -136,7 +136,7 @@ impl Pods {
             pod.start()?;
             all.push(pod);
         }
-        Ok(Self { all, _folder: folder })
+        Ok(Self { all, _folder: folder, _reservation: reservation })
     }
 
     /// Where all pods of a component listen at this port.
@@ -345,11 +345,12 @@ fn documents(path: &Path) -> Result<Vec<Value>> {
     serde_saphyr::from_str_multiple(&written).with_context(|| path.display().to_string())
 }
 
-/// A network for some pods; others have another one, also those of other tests.
-fn network() -> u8 {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let own = std::process::id() + 67 * TAKEN.fetch_add(1, Ordering::Relaxed);
-    (own % 200) as u8 + 20
+/// Reserves the addresses 127.N.0.0/16 against other tests, until the listener is dropped.
+fn network() -> Result<(u8, TcpListener)> {
+    let reserve = |net| Some((net, TcpListener::bind((address(net, 255, 0), 9876)).ok()?));
+    // The pods of a test that was killed can still hold the first networks.
+    let mut nets = (20..220).cycle().skip(std::process::id() as usize % 200).take(200);
+    nets.find_map(reserve).context("no loopback network is free")
 }
 
 fn address(network: u8, owner: usize, index: u64) -> Ipv4Addr {
