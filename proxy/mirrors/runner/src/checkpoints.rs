@@ -12,7 +12,7 @@ use tracing::warn;
 use worker::Queue;
 
 use crate::context::{Context, Link};
-use crate::table::Table;
+use crate::table::{Row, Table};
 
 /// A change competes with the task of the queue, which writes as fast as it can while it has a backlog.
 const ATTEMPTS_MAX: usize = 200;
@@ -83,9 +83,16 @@ impl Slot {
     }
 }
 
+/// The checkpoints by source queue, and the rows from which they were decoded.
+#[derive(Debug, Default)]
+pub(crate) struct Decoded {
+    rows: Vec<(String, Row)>,
+    checkpoints: Arc<HashMap<Queue, Checkpoint>>,
+}
+
 /// Returns the checkpoints of all queues that have one, by source queue. Only the changes since the previous call are
 /// transferred, and the source is not asked.
-pub(crate) async fn read_all(context: &Context) -> worker::Result<HashMap<Queue, Checkpoint>> {
+pub(crate) async fn read_all(context: &Context) -> worker::Result<Arc<HashMap<Queue, Checkpoint>>> {
     let topics = context.topics();
     let links = topics.values().flat_map(|topic| &topic.links);
     let brokers: BTreeSet<&str> = links.map(|link| link.target.broker.as_str()).collect();
@@ -97,9 +104,20 @@ pub(crate) async fn read_all(context: &Context) -> worker::Result<HashMap<Queue,
         }
     }
     let scans: Vec<_> = tables.iter().map(|table| table.scan(checkpoint::KEY_PREFIX)).collect();
+    let rows = Vec::from_iter(try_join_all(scans).await?.into_iter().flatten());
+
+    // Several tasks ask every few seconds, also while the mirror is idle.
+    let mut decoded = context.checkpoints.lock();
+    if decoded.rows != rows {
+        *decoded = Decoded { checkpoints: Arc::new(decode(&rows)?), rows };
+    }
+    Ok(decoded.checkpoints.clone())
+}
+
+fn decode(rows: &[(String, Row)]) -> worker::Result<HashMap<Queue, Checkpoint>> {
     let mut all = HashMap::new();
-    for (key, row) in try_join_all(scans).await?.into_iter().flatten() {
-        if let Some((topic, broker, id)) = checkpoint::parse_key(&key) {
+    for (key, row) in rows {
+        if let Some((topic, broker, id)) = checkpoint::parse_key(key) {
             let source = Queue { topic: topic.to_owned(), broker: broker.to_owned(), id };
             let found = Checkpoint::decode(&row.value)?;
             let rank = |it: &Checkpoint| (it.handovers, it.handed_to.is_none());

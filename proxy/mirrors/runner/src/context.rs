@@ -40,6 +40,7 @@ pub(crate) struct Context {
     pub(crate) problems: Problems,
     pub(crate) counters: Arc<Counters>,
     pub(crate) bandwidth: Share,
+    pub(crate) checkpoints: Mutex<crate::checkpoints::Decoded>,
     target_tables: Mutex<HashMap<String, Arc<Table>>>,
 }
 
@@ -118,6 +119,7 @@ impl Context {
             configurations: Configurations::default(),
             schemas: Schemas::default(),
             bandwidth: Share::new(definition.bandwidth),
+            checkpoints: Mutex::default(),
             target_tables: Mutex::default(),
             mirror,
             source,

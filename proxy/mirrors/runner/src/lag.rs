@@ -24,7 +24,7 @@ const SURVEY_TIME_PER_QUEUE: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
     pub(crate) topics: Arc<Topics>,
-    checkpoints: HashMap<Queue, Checkpoint>,
+    checkpoints: Arc<HashMap<Queue, Checkpoint>>,
 }
 
 /// The limits of one measurement.

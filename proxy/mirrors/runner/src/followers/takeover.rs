@@ -54,7 +54,8 @@ impl Work {
         discovery::load(context).await?;
         let topics = context.topics();
         let positions = Positions::stored(context).await?;
-        let mut checkpoints = checkpoints::read_all(context).await?;
+        let mut checkpoints =
+            std::sync::Arc::unwrap_or_clone(checkpoints::read_all(context).await?);
         for link in topics.values().flat_map(|topic| &topic.removed) {
             let is_known = checkpoints.contains_key(&link.source);
             if !is_known && source.rules.values().any(|rule| rule.topic == link.source.topic) {

@@ -179,7 +179,7 @@ impl Survey {
     ) -> worker::Result<()> {
         let checkpoints = checkpoints::read_all(context).await?;
         let mut skipped = Count::default();
-        for (queue, checkpoint) in &checkpoints {
+        for (queue, checkpoint) in checkpoints.iter() {
             skipped.add(&queue.topic, i64::try_from(checkpoint.skipped).unwrap_or(i64::MAX));
         }
         leftovers.warnings.extend(skipped.text().map(|it| {
