@@ -126,7 +126,8 @@ def write_files(kind: str, server: FerroMQ, count: int) -> Costs:
     source = {"type": "rocketmq", "config": {"topic": "orders", "start": "earliest"}}
     config = {"url": "file://lake", "format": kind}
     flow = {"name": "lake", "source": source}
-    target = {"name": "files", "type": "s3", "batch": {"count": count}, "config": config}
+    batch = {"count": count, "bytes": 32 << 20, "windowMs": 60_000}
+    target = {"name": "files", "type": "s3", "batch": batch, "config": config}
     (server.folder / "files/lake").mkdir()
 
     with server.measure() as cost:

@@ -4,6 +4,7 @@
 //! its files with equal ones.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,24 +12,38 @@ use connector::{CompiledTarget, Delivery, Settings, SinkError};
 use events::event::Event;
 use events::rule::Invalid;
 use jiff::Timestamp;
+use parquet_writer::Error;
 use remoting::clock;
 use ring::digest;
 
-use crate::format::{Format, Record};
+use crate::format::{Format, Record, Unfinished};
 use crate::layout::Layout;
 
 /// The number of files that one attempt writes. A batch with more is halved, so that an attempt can end in time.
 pub(crate) const FILES_MAX: usize = 256;
 
-/// A batch that owns its events, so that another thread can encode it.
-#[derive(Debug)]
-pub(crate) struct OwnedBatch {
-    /// Each event after the target's edits, and the time at which it was stored.
-    events: Vec<(Result<Event, SinkError>, Timestamp)>,
+/// The events of a part of a batch, after the target's edits, each with the time at which it was stored. They are
+/// copies, so that another thread can encode them.
+pub(crate) type Part = Vec<(Result<Event, SinkError>, Timestamp)>;
+
+/// The files of a batch, which grow by one [`Part`] at a time.
+pub(crate) struct Files {
+    encoder: Arc<Encoder>,
+    folders: BTreeMap<String, Folder>,
+    failures: Vec<(usize, SinkError)>,
+    /// The number of events in the earlier parts.
+    events: usize,
     /// The range of an exactly-once batch, in the form that names its files.
     range: Option<String>,
     /// Identifies the deliveries of any other batch.
     deliveries: Vec<u8>,
+}
+
+struct Folder {
+    file: Unfinished,
+    /// The time at which the first event for this folder was stored.
+    stored: Timestamp,
+    has_records: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,17 +78,9 @@ impl Encoder {
         })
     }
 
-    pub(crate) fn own(&self, batch: &[Delivery<'_>]) -> OwnedBatch {
-        let places =
-            batch.first().and_then(|it| it.place).zip(batch.last().and_then(|it| it.place));
-        let range = places.map(|(first, last)| {
-            format!("{:019}-{:019}-{}", first.offset, last.offset, first.stream)
-        });
-        let unplaced = batch.iter().filter(|_| range.is_none());
-        let ids = unplaced.flat_map(|it| ["\n", it.id, "\n", it.replay.unwrap_or_default()]);
-        let deliveries = [&*self.target.path].into_iter().chain(ids).collect::<String>().into();
+    pub(crate) fn own(&self, part: &[Delivery<'_>]) -> Part {
         let own = |it| (self.target.outgoing(it).map(|event| event.into_owned()), stored_time(it));
-        OwnedBatch { events: batch.iter().map(own).collect(), range, deliveries }
+        part.iter().map(own).collect()
     }
 
     /// The record of an event, before the format is applied.
@@ -85,42 +92,81 @@ impl Encoder {
             _ => self.target.document(event),
         }
     }
+}
 
-    pub(crate) fn encode(&self, batch: &OwnedBatch) -> Result<Encoded, SinkError> {
-        let mut encoded = Encoded::default();
-        let mut folders = BTreeMap::<_, Vec<_>>::new();
-        for (index, (event, stored)) in batch.events.iter().enumerate() {
-            let placed = event.as_ref().map_err(Clone::clone).and_then(|event| {
-                let record =
-                    Record { index, event, stored: *stored, content: self.content(event)? };
-                Ok((self.layout.folder(&self.target, event, *stored)?, record))
+impl Files {
+    pub(crate) fn new(encoder: Arc<Encoder>, batch: &[Delivery<'_>]) -> Self {
+        let places =
+            batch.first().and_then(|it| it.place).zip(batch.last().and_then(|it| it.place));
+        let range = places.map(|(first, last)| {
+            format!("{:019}-{:019}-{}", first.offset, last.offset, first.stream)
+        });
+        let unplaced = batch.iter().filter(|_| range.is_none());
+        let ids = unplaced.flat_map(|it| ["\n", it.id, "\n", it.replay.unwrap_or_default()]);
+        let deliveries = [&*encoder.target.path].into_iter().chain(ids).collect::<String>().into();
+        Self {
+            encoder,
+            folders: BTreeMap::new(),
+            failures: Vec::new(),
+            events: 0,
+            range,
+            deliveries,
+        }
+    }
+
+    /// Adds the next events of the batch.
+    pub(crate) fn with(mut self, part: Part) -> Result<Self, SinkError> {
+        let encoder = &*self.encoder;
+        for (event, stored) in part {
+            let index = self.events;
+            self.events += 1;
+            let placed = event.and_then(|event| {
+                let content = encoder.content(&event)?;
+                Ok((encoder.layout.folder(&encoder.target, &event, stored)?, event, content))
             });
-            match placed {
-                Ok((folder, record)) => folders.entry(folder).or_default().push(record),
-                Err(error) => encoded.failures.push((index, error)),
+            let (path, event, content) = match placed {
+                Ok(placed) => placed,
+                Err(error) => {
+                    self.failures.push((index, error));
+                    continue;
+                }
+            };
+
+            let folder = match self.folders.entry(path) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let file = encoder.format.begin().map_err(not_encoded)?;
+                    new.insert(Folder { file, stored, has_records: false })
+                }
+            };
+            match encoder.format.push(&mut folder.file, &Record { event: &event, stored, content })
+            {
+                Ok(()) => folder.has_records = true,
+                Err(Error::Invalid(why)) => self.failures.push((index, SinkError::refused(why))),
+                Err(error @ Error::Io(_)) => return Err(not_encoded(error)),
             }
-            if folders.len() > FILES_MAX {
+            if self.folders.len() > FILES_MAX {
                 // The runtime halves the batch, and never refuses a single event for this reason.
                 return Err(SinkError::refused(format!("a batch has over {FILES_MAX} folders")));
             }
         }
-        for (folder, records) in folders {
-            let failed = |why| SinkError::retryable(format!("cannot encode a file: {why}"));
-            let (contents, refusals) = self.format.encode(&records).map_err(failed)?;
-            if refusals.len() < records.len() {
-                let name = batch.name(records[0].stored, &contents);
-                let path = format!("{folder}{name}.{}", self.format.extension());
-                encoded.files.push(File { path, contents: contents.into() });
-            }
-            let failures = refusals.into_iter().map(|(at, why)| (at, SinkError::refused(why)));
-            encoded.failures.extend(failures);
-        }
-        encoded.failures.sort_by_key(|(index, _)| *index);
-        Ok(encoded)
+        Ok(self)
     }
-}
 
-impl OwnedBatch {
+    pub(crate) fn finish(mut self) -> Result<Encoded, SinkError> {
+        let format = &self.encoder.format;
+        let mut files = Vec::new();
+        for (path, folder) in std::mem::take(&mut self.folders) {
+            if folder.has_records {
+                let contents = format.finish(folder.file).map_err(not_encoded)?;
+                let name = self.name(folder.stored, &contents);
+                let path = format!("{path}{name}.{}", format.extension());
+                files.push(File { path, contents: contents.into() });
+            }
+        }
+        Ok(Encoded { files, failures: self.failures })
+    }
+
     /// The name of a file without its extension. A range may be repeated after an upgrade, so its form must not change.
     fn name(&self, stored: Timestamp, contents: &[u8]) -> String {
         self.range.clone().unwrap_or_else(|| {
@@ -133,6 +179,10 @@ impl OwnedBatch {
             format!("{}-{hash:032x}", stored.as_millisecond())
         })
     }
+}
+
+fn not_encoded(error: Error) -> SinkError {
+    SinkError::retryable(format!("cannot encode a file: {error}"))
 }
 
 /// The store time within the version of a delivery, which is the same in every attempt. A preview has no version.

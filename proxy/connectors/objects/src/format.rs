@@ -1,6 +1,6 @@
 //! Encodes events as a file of JSON lines or Parquet.
 
-use std::io::{self, BufWriter, Write};
+use std::io::Write as _;
 
 use bytes::Bytes;
 use connector::Settings;
@@ -9,7 +9,7 @@ use events::rule::Invalid;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
-use parquet_writer::{Column, Kind, Value};
+use parquet_writer::{Column, Error, Kind, Value, Writer};
 
 use crate::columns::{Cell, Columns};
 
@@ -36,15 +36,17 @@ pub(crate) enum Format {
 /// One event that is ready to be encoded.
 #[derive(Debug)]
 pub(crate) struct Record<'e> {
-    /// The index in the batch.
-    pub(crate) index: usize,
     pub(crate) event: &'e Event,
     pub(crate) stored: Timestamp,
     pub(crate) content: Bytes,
 }
 
-/// The indexes of records that do not fit the format, each with the reason.
-pub(crate) type Refusals = Vec<(usize, String)>;
+/// A file that is still growing.
+pub(crate) enum Unfinished {
+    /// They are compressed at the end, because a compressor for each folder would need more memory.
+    Lines(Vec<u8>),
+    Parquet(Box<Writer<Vec<u8>>>),
+}
 
 impl Format {
     pub(crate) fn new(settings: &Settings) -> Result<Self, Invalid> {
@@ -84,70 +86,58 @@ impl Format {
         }
     }
 
-    /// Returns a file with all records that fit. The same records always result in the same bytes.
-    pub(crate) fn encode(&self, records: &[Record<'_>]) -> io::Result<(Vec<u8>, Refusals)> {
-        let mut file = Vec::new();
-        let mut refusals = Vec::new();
-        match self {
-            Self::Lines => write_lines(records, &mut file, &mut refusals)?,
-            Self::GzipLines => {
-                let mut out = BufWriter::new(GzEncoder::new(&mut file, Compression::default()));
-                write_lines(records, &mut out, &mut refusals)?;
-                out.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
-            }
-            Self::Parquet(columns) => {
+    /// Begins a file. The same records always result in the same bytes.
+    pub(crate) fn begin(&self) -> Result<Unfinished, Error> {
+        Ok(match self {
+            Self::Lines | Self::GzipLines => Unfinished::Lines(Vec::new()),
+            Self::Parquet(_) => {
                 let size = parquet_writer::ROW_GROUP_BYTES;
-                let writer = parquet_writer::Writer::new(&mut file, &self.columns(), size);
-                let mut writer = writer.map_err(io::Error::other)?;
-                for record in records {
-                    let database = record.event.kind.split_once('.').map(|(first, _)| first);
-                    let is_change = matches!(database, Some("postgres" | "mysql"));
-                    let pushed = match columns.as_ref().map(|it| it.row(&record.content, is_change))
-                    {
-                        Some(Ok(row)) => writer.push(&Vec::from_iter(row.iter().map(Cell::value))),
-                        Some(Err(reason)) => Err(parquet_writer::Error::Invalid(reason)),
-                        None => push_event(&mut writer, record),
-                    };
-                    match pushed {
-                        Ok(()) => {}
-                        Err(parquet_writer::Error::Invalid(why)) => {
-                            refusals.push((record.index, why))
-                        }
-                        Err(parquet_writer::Error::Io(error)) => return Err(error),
-                    }
-                }
-                writer.finish().map_err(io::Error::other)?;
+                Unfinished::Parquet(Box::new(Writer::new(Vec::new(), &self.columns(), size)?))
             }
+        })
+    }
+
+    /// Adds a record. After [`Error::Invalid`], the file is as it was.
+    pub(crate) fn push(&self, file: &mut Unfinished, record: &Record<'_>) -> Result<(), Error> {
+        match (file, self) {
+            (Unfinished::Lines(lines), _) => push_line(lines, record),
+            (Unfinished::Parquet(writer), Self::Parquet(Some(columns))) => {
+                let database = record.event.kind.split_once('.').map(|(first, _)| first);
+                let is_change = matches!(database, Some("postgres" | "mysql"));
+                let row = columns.row(&record.content, is_change).map_err(Error::Invalid)?;
+                writer.push(&Vec::from_iter(row.iter().map(Cell::value)))
+            }
+            (Unfinished::Parquet(writer), _) => push_event(writer, record),
         }
-        Ok((file, refusals))
+    }
+
+    pub(crate) fn finish(&self, file: Unfinished) -> Result<Vec<u8>, Error> {
+        match (file, self) {
+            (Unfinished::Parquet(writer), _) => writer.finish(),
+            (Unfinished::Lines(lines), Self::GzipLines) => {
+                let mut out = GzEncoder::new(Vec::new(), Compression::default());
+                out.write_all(&lines).and_then(|()| out.finish()).map_err(Error::Io)
+            }
+            (Unfinished::Lines(lines), _) => Ok(lines),
+        }
     }
 }
 
-fn write_lines(
-    records: &[Record<'_>],
-    out: &mut impl Write,
-    refusals: &mut Refusals,
-) -> io::Result<()> {
-    for record in records {
-        if let Err(why) = json::parse(&record.content) {
-            let reason = format!("the record is {why}; set `content: event` to store any data");
-            refusals.push((record.index, reason));
-            continue;
-        }
-        // Valid JSON has line breaks only between its tokens.
-        for part in record.content.trim_ascii().split(|byte| matches!(byte, b'\r' | b'\n')) {
-            out.write_all(part)?;
-        }
-        out.write_all(b"\n")?;
+fn push_line(lines: &mut Vec<u8>, record: &Record<'_>) -> Result<(), Error> {
+    if let Err(why) = json::parse(&record.content) {
+        let reason = format!("the record is {why}; set `content: event` to store any data");
+        return Err(Error::Invalid(reason));
     }
+    // Valid JSON has line breaks only between its tokens.
+    for part in record.content.trim_ascii().split(|byte| matches!(byte, b'\r' | b'\n')) {
+        lines.extend_from_slice(part);
+    }
+    lines.push(b'\n');
     Ok(())
 }
 
 /// Adds a row of [`DEFAULT_COLUMNS`].
-fn push_event(
-    writer: &mut parquet_writer::Writer<&mut Vec<u8>>,
-    record: &Record<'_>,
-) -> Result<(), parquet_writer::Error> {
+fn push_event(writer: &mut Writer<Vec<u8>>, record: &Record<'_>) -> Result<(), Error> {
     let Record { event, content, .. } = record;
     let time = event.time.as_deref().and_then(|it| it.parse::<Timestamp>().ok());
     let attributes = object(event.attributes().filter(|(name, _)| match *name {

@@ -13,13 +13,15 @@ use remoting::clock;
 
 use crate::bucket::Bucket;
 use crate::directory::Directory;
-use crate::files::{Encoded, Encoder, File};
+use crate::files::{Encoded, Encoder, File, Files};
 use crate::format::Format;
 use crate::location::{Location, Service};
 use crate::subject;
 
 /// The number of files of one batch that are uploaded at the same time.
 const UPLOADS_MAX: usize = 8;
+/// The number of events that are copied for the encoder at a time.
+const PART_EVENTS: usize = 1024;
 
 pub(crate) struct ObjectSink {
     encoder: Arc<Encoder>,
@@ -35,9 +37,12 @@ pub(crate) struct ObjectSink {
 impl Sink for ObjectSink {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
-            let encoder = self.current_encoder().await?;
-            let batch = self.encoder.own(batch);
-            let Encoded { files, failures } = blocking(move || encoder.encode(&batch)).await??;
+            let mut files = Files::new(self.current_encoder().await?, batch);
+            for part in batch.chunks(PART_EVENTS) {
+                let part = self.encoder.own(part);
+                files = blocking(move || files.with(part)).await??;
+            }
+            let Encoded { files, failures } = blocking(move || files.finish()).await??;
             if !files.is_empty() {
                 self.store(files).await?;
             }
@@ -48,7 +53,9 @@ impl Sink for ObjectSink {
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
         let encoder = self.encoder_for(self.context.services.formats().registry())?;
         let Encoder { target, format, .. } = &*encoder;
-        let mut encoded = encoder.encode(&encoder.own(&[*delivery]))?;
+        let batch = [*delivery];
+        let mut encoded =
+            Files::new(encoder.clone(), &batch).with(encoder.own(&batch))?.finish()?;
         if let Some((_, refusal)) = encoded.failures.pop() {
             return Err(refusal);
         }

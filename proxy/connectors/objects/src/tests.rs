@@ -15,7 +15,7 @@ use super::*;
 use crate::bucket::Bucket;
 use crate::columns::Columns;
 use crate::directory::Directory;
-use crate::files::{Encoded, Encoder, FILES_MAX, File};
+use crate::files::{Encoded, Encoder, FILES_MAX, File, Files};
 use crate::location::Service;
 
 /// 2026-01-31T20:15:00Z.
@@ -49,7 +49,9 @@ fn encode(mut config: Value, data: &[&str], is_placed: bool) -> Result<Encoded, 
         version: Some(Delivery::version_of(STORED_MS, offset)),
         ..Delivery::new(event, "d")
     });
-    encoder.encode(&encoder.own(&deliveries.collect::<Vec<_>>()))
+    let (encoder, batch) = (Arc::new(encoder), Vec::from_iter(deliveries));
+    let files = Files::new(encoder.clone(), &batch);
+    batch.chunks(2).try_fold(files, |files, part| files.with(encoder.own(part)))?.finish()
 }
 
 #[test]

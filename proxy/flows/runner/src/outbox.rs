@@ -126,7 +126,8 @@ impl TargetReader {
         // If a truncation is refused, the user deletes the rows. No attempt may write them again
         // after that.
         let length = 1 + self.held[1..].iter().take_while(|parcel| !parcel.is_truncation()).count();
-        let parcels = Vec::from_iter(self.held.drain(..length));
+        let rest = self.held.split_off(length);
+        let parcels = std::mem::replace(&mut self.held, rest);
         let started = clock::instant();
         self.held_bytes = self.held.iter().map(Parcel::bytes).sum();
         self.held_memory = self.held_bytes;
