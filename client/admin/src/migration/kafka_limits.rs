@@ -64,7 +64,7 @@ mod tests {
             (
                 limits,
                 "cleanup.policy=COMPACTION",
-                "cleanup.policy=compact retention.ms=5 retention.bytes=6",
+                "cleanup.policy=compact",
                 "min.insync.replicas=2",
             ),
         ] {

@@ -129,10 +129,14 @@ impl Loader {
     /// Removes the record of a deleted topic, and keeps the time for [`Self::predecessor`].
     pub(crate) async fn remove(&self, stored: &str) -> Result<(), PutError> {
         let now_ms = clock::now_ms();
-        let mut changes = self.store.entries_under(DELETED_PREFIX);
+        let is_expired = |at_ms: &Exact| at_ms.as_i64() < Some(now_ms - producer_state::EXPIRY_MS);
         // Each deletion also removes two expired entries.
-        changes.retain(|(_, at_ms)| at_ms.as_i64() < Some(now_ms - producer_state::EXPIRY_MS));
-        let mut changes = Vec::from_iter(changes.into_iter().take(2).map(|(name, _)| (name, None)));
+        let mut changes = Vec::new();
+        if self.store.find(DELETED_PREFIX, |at_ms| is_expired(at_ms).then_some(())).is_some() {
+            let entries = self.store.entries_under(DELETED_PREFIX).into_iter();
+            let expired = entries.filter(|(_, at_ms)| is_expired(at_ms));
+            changes.extend(expired.take(2).map(|(name, _)| (name, None)));
+        }
         changes.push((stored.to_owned(), Some(Exact::from(serde_json::Value::from(now_ms)))));
 
         for (name, value) in changes {
