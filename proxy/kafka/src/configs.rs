@@ -111,7 +111,8 @@ async fn entries(
     let defaults = Applied::new(brokers.groups.clone(), &Settings::new(), &TopicConfig::default());
     let of = |key| defaults.value(key);
     let number = Values::From(0);
-    let group_minutes = brokers.group_retention_ms.map_or(i64::from(i32::MAX), |ms| ms / 60_000);
+    let group_minutes =
+        brokers.group_retention_ms.map_or_else(|| i32::MAX.into(), |ms| ms / 60_000);
     let all = [
         ("auto.create.topics.enable", Values::Flag, brokers.creates_topics.to_string()),
         ("default.replication.factor", number, defaults.replicas().to_string()),
