@@ -105,14 +105,14 @@ fn records_outlive_their_log_files_and_keep_their_gaps_in_a_retirement() {
         retry(|| client.produce(topic, 0, plain(&changes)));
     }
     delete_log(&site, "broker-0");
+    wait_until("the expiry", || client.read("windows", 0, 0) == Err(E::OffsetOutOfRange));
     let mut offsets = |topic: &str| {
         // Compaction invalidates no offset, but an expiry does.
-        let mut first = 0;
-        if topic == "windows" {
-            wait_until("the expiry", || client.offset(topic, 0, -2) == Ok(5));
-            first = 5;
-        }
-        let offsets = retry(|| client.read(topic, 0, first)).into_iter().map(|it| it.offset);
+        let read = || {
+            let first = if topic == "windows" { client.offset(topic, 0, -2).ok()? } else { 0 };
+            client.read(topic, 0, first).ok()
+        };
+        let offsets = wait_until("the records", read).into_iter().map(|it| it.offset);
         Vec::from_iter(offsets.chain([retry(|| client.offset(topic, 0, -1))]))
     };
     assert_eq!((offsets("table"), offsets("windows")), (vec![1, 3, 5], vec![5]));

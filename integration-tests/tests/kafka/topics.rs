@@ -2,7 +2,11 @@
 
 use integration_tests::cluster::{self, wait_until};
 use kafka_protocol::error::ResponseError::*;
-use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest};
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::{
+    CreateTopicsRequest, DeleteTopicsRequest, DescribeClusterRequest, FindCoordinatorRequest,
+    MetadataRequest, TopicName,
+};
 
 use crate::client::{Client, numbered, plain, record, retry, text};
 use crate::setup::Site;
@@ -146,6 +150,32 @@ fn of_simultaneous_creations_through_two_proxies_one_succeeds() {
         [TopicAlreadyExists; 3]
     );
     assert_eq!(site.client().leaders("t"), Ok(vec![true; 3]));
+}
+
+#[test]
+fn one_request_creates_and_deletes_many_topics_and_a_repeated_name_only_once() {
+    let site = Site::cluster(2, 1);
+    let mut client = site.client();
+    retry(|| client.create("first", 1, &[]));
+    let names: Vec<TopicName> = (0..21).map(|number| text(&format!("t{}", number % 20))).collect();
+    let failures = |codes: Vec<i16>| Vec::from_iter(codes.into_iter().filter(|code| *code != 0));
+
+    let topic = CreatableTopic::default().with_num_partitions(1).with_replication_factor(-1);
+    let topics = names.iter().map(|name| topic.clone().with_name(name.clone()));
+    let created = client.ask(5, &CreateTopicsRequest::default().with_topics(topics.collect()));
+    let codes = created.topics.iter().map(|topic| topic.error_code).collect();
+    assert_eq!(failures(codes), [TopicAlreadyExists.code()]);
+    let is_on_first =
+        |number: &u32| site.shell.json(&format!("topic show t{number}"))[0]["broker"] == "broker-0";
+    let on_first = (0..20).filter(is_on_first).count();
+    assert!((9..=11).contains(&on_first), "{on_first}");
+
+    let deleted = client.ask(5, &DeleteTopicsRequest::default().with_topic_names(names));
+    let codes = deleted.responses.iter().map(|topic| topic.error_code).collect();
+    assert_eq!(failures(codes), [UnknownTopicOrPartition.code()]);
+    assert!(
+        !site.shell.ok("topic list -o csv", "").lines().skip(1).any(|line| line.starts_with('t'))
+    );
 }
 
 #[test]

@@ -251,7 +251,12 @@ pub(crate) async fn delete(server: &Server, topic: &Topic) -> Result<(), Refusal
     let loader = &server.topics.loader;
     let change = async move {
         require_masters(&loader.groups().await?)?;
-        let plan = server.admin.plan_delete_topic(stored).await?;
+        // Another deletion may have had the lease before this one.
+        let plan =
+            server.admin.plan_delete_topic(stored).await.map_err(|error| match error.kind() {
+                admin::ErrorKind::NotFound => Refusal::unknown_topic(&topic.kafka_name),
+                _ => error.into(),
+            })?;
         check_hazards(&plan.hazards, &format!("ferromq topic delete {stored}"))?;
         plan.apply().await.into_result()?;
         loader.remove(stored).await?;

@@ -104,6 +104,11 @@ pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error>
         let reply = cluster.plain(address, RequestCode::ReadQueues, request.body.to_vec()).await?;
         let body = bytes::Bytes::from(reply.body.into_owned());
         let result = QueueResult::decode_all(&body, 1).and_then(|mut it| it.pop());
+        // A purge or the topic's limits have deleted the next records.
+        if let Some(purged) = result.as_ref().filter(|it| offset < it.min_offset) {
+            (offset, end) = (purged.min_offset, end.min(purged.max_offset));
+            continue;
+        }
         let Some(result) = result.filter(|it| it.code == ReplyCode::Success) else {
             let reason =
                 format!("it cannot read queue {} of `{}` at offset {offset}", queue.1, queue.0);

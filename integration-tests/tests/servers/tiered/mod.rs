@@ -233,7 +233,10 @@ fn lose_the_disk_and_restore(data: &Path, settings: &[(&str, &str)]) {
 }
 
 fn an_idle_group_has_no_lag_when_the_archive_expires(data: &Path) {
-    let server = start_with(data, &[("httpPort", "0"), ("tieredStoreFileReservedTime", "0")]);
+    // By default, the check that follows the one at the start is an hour later.
+    let interval = ("tieredStoreDeleteFileInterval", "100");
+    let server =
+        start_with(data, &[("httpPort", "0"), ("tieredStoreFileReservedTime", "0"), interval]);
     let mut wire = Wire::connect(server.broker).unwrap();
     let min = GetMinOffset { topic: "quiet".to_owned(), queue_id: 0 };
     assert_eq!(ask::status_text(&mut wire, "expirySuspended").unwrap(), "true");
