@@ -356,7 +356,10 @@ impl Consumer {
         let entry = |run: &[Delivery]| {
             let mut fields = run[0].handle.split(' ').map(|field| field.parse::<i64>().ok());
             let mut next = || fields.next().flatten();
-            let (start_offset, pop_time, invisible_time) = (next()?, next()?, next()?);
+            let start_offset = next()?;
+            let pop_time = next()?;
+            let invisible_time = next()?;
+            let revive_queue_id = next()?.try_into().ok()?;
 
             let mut bit_set = Vec::new();
             for delivery in run {
@@ -372,7 +375,7 @@ impl Consumer {
                 pop_time,
                 queue_id: run[0].queue,
                 retry: run[0].retry_flag.to_owned(),
-                revive_queue_id: next()?.try_into().ok()?,
+                revive_queue_id,
                 start_offset,
                 topic: self.topic.clone(),
             })

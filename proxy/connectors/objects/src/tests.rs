@@ -49,7 +49,8 @@ fn encode(mut config: Value, data: &[&str], is_placed: bool) -> Result<Encoded, 
         version: Some(Delivery::version_of(STORED_MS, offset)),
         ..Delivery::new(event, "d")
     });
-    let (encoder, batch) = (Arc::new(encoder), Vec::from_iter(deliveries));
+    let encoder = Arc::new(encoder);
+    let batch = Vec::from_iter(deliveries);
     let files = Files::new(encoder.clone(), &batch);
     batch.chunks(2).try_fold(files, |files, part| files.with(encoder.own(part)))?.finish()
 }

@@ -222,9 +222,10 @@ impl Member<'_> {
     /// a command can fail, and it gets one message at a time.
     async fn settle(&mut self, failure: Option<(&str, &str)>) -> Result<()> {
         let deliveries = Vec::from_iter(self.held.drain(..std::mem::take(&mut self.done)));
-        let count = counted(deliveries.len(), "message");
+        let count = deliveries.len();
         let Err(error) = self.settle_patiently(deliveries, failure).await else { return Ok(()) };
-        let text = format!("cannot settle {count}, which may be delivered again");
+        let text =
+            format!("cannot settle {}, which may be delivered again", counted(count, "message"));
         if !self.options.follows || !is_passing(&error) {
             return Err(error).context(text);
         }

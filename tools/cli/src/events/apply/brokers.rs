@@ -128,7 +128,7 @@ impl BrokerChanges {
         let mut plan = names::plan_import(admin, desired, options, &keeps).await?;
         plan.warnings.iter().for_each(|warning| notice(warning));
         warn_of_reserve_times(&plan, &explicit);
-        // Nobody signs in as this user, and its denials must not wait for a password.
+        // A new user without a password would be skipped. The user `*` cannot sign in, so it gets a random one.
         if plan.desired.users.contains_key(ALL_USERS) && !plan.current.users.contains_key(ALL_USERS)
         {
             passwords.extend(Secret::random().map(|unused| (ALL_USERS.to_owned(), unused)));

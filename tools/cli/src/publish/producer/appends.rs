@@ -83,7 +83,7 @@ impl Producer<'_> {
 
         let config = self.cluster.topic_config(&to.address, self.topic).await.ok().flatten();
         let may = !self.topic.starts_with(name::RETRY_PREFIX)
-            && config.is_some_and(|config| dedup::Rule::of(&config.attributes).is_none());
+            && config.is_some_and(|config| !dedup::has_window(&config.attributes));
         self.takes_appends.insert(to.address.clone(), may);
         may
     }
