@@ -146,17 +146,24 @@ impl Workers {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.spawn_untracked(tasks.track_future(connection));
+        let (runtime, connection) = self.assign(connection);
+        handoff::spawn_on(runtime, Box::pin(tasks.track_future(connection)));
     }
 
     /// Like [`Self::spawn`], for a connection that reports its own end.
     pub(crate) fn spawn_untracked(&self, connection: impl Future<Output = ()> + Send + 'static) {
+        let (runtime, connection) = self.assign(connection);
+        handoff::spawn_on(runtime, Box::pin(connection));
+    }
+
+    /// Chooses a worker, which counts the connection until the returned future ends.
+    fn assign<F: Future<Output = ()>>(&self, connection: F) -> (&Handle, impl Future<Output = ()> + use<F>) {
         let (worker, counted) = self.choose();
         let connection = async move {
             connection.await;
             drop(counted);
         };
-        handoff::spawn_on(&worker.runtime, Box::pin(connection));
+        (&worker.runtime, connection)
     }
 
     fn choose(&self) -> (&Worker, Counted) {
