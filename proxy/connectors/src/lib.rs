@@ -48,8 +48,8 @@ pub use parameter::{Parameter, ValueKind};
 pub use preview::{RequestPreview, preview};
 pub use settings::Settings;
 pub use sink::{
-    Delivery, Guarantee, Outgoing, Place, Receipt, Remedy, Sink, SinkError, TablePlace,
-    TargetTables,
+    Deliveries, Delivery, Guarantee, Outgoing, Place, Receipt, Remedy, SequentialSink, Sink,
+    SinkError, TablePlace, TargetTables,
 };
 pub use sinks::CONNECTORS;
 pub use sinks::bus::bus_event;

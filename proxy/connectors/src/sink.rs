@@ -1,5 +1,6 @@
 //! The interface between the event runtime and a sink, which writes events to one target.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,12 @@ use crate::tables::{Asked, ColumnShape, KeyPage, TableName, Tables};
 /// the target's timeout.
 pub trait Sink: Send + Sync {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>>;
+
+    /// Present if the sink needs only one event of a batch at a time. The runtime then keeps the
+    /// events of large batches in a compact form, and calls this instead of `write`.
+    fn sequential(&self) -> Option<&dyn SequentialSink> {
+        None
+    }
 
     /// Builds what `write` would send for one event, without credentials and without I/O. The
     /// default shows the event.
@@ -99,6 +106,31 @@ pub trait Sink: Send + Sync {
     /// events.
     fn forget<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async { Ok(()) })
+    }
+}
+
+/// See [`Sink::sequential`]. The rules of [`Sink::write`] apply.
+pub trait SequentialSink: Sync {
+    fn write_each<'a>(
+        &'a self,
+        batch: &'a dyn Deliveries,
+    ) -> BoxFuture<'a, Result<Receipt, SinkError>>;
+}
+
+/// A batch whose events may be decoded each time that they are visited.
+pub trait Deliveries: Sync {
+    fn count(&self) -> usize;
+
+    fn visit(&self, indexes: Range<usize>, visitor: &mut dyn FnMut(&Delivery<'_>));
+}
+
+impl Deliveries for &[Delivery<'_>] {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn visit(&self, indexes: Range<usize>, visitor: &mut dyn FnMut(&Delivery<'_>)) {
+        self[indexes].iter().for_each(visitor);
     }
 }
 

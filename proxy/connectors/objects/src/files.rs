@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use connector::{CompiledTarget, Delivery, Settings, SinkError};
+use connector::{CompiledTarget, Deliveries, Delivery, Settings, SinkError};
 use events::event::Event;
 use events::rule::Invalid;
 use jiff::Timestamp;
@@ -36,7 +37,7 @@ pub(crate) struct Files {
     /// The range of an exactly-once batch, in the form that names its files.
     range: Option<String>,
     /// Identifies the deliveries of any other batch.
-    deliveries: Vec<u8>,
+    deliveries: digest::Context,
 }
 
 struct Folder {
@@ -78,9 +79,13 @@ impl Encoder {
         })
     }
 
-    pub(crate) fn own(&self, part: &[Delivery<'_>]) -> Part {
-        let own = |it| (self.target.outgoing(it).map(|event| event.into_owned()), stored_time(it));
-        part.iter().map(own).collect()
+    pub(crate) fn own(&self, batch: &dyn Deliveries, indexes: Range<usize>) -> Part {
+        let mut part = Part::with_capacity(indexes.len());
+        batch.visit(indexes, &mut |delivery| {
+            let event = self.target.outgoing(delivery).map(|event| event.into_owned());
+            part.push((event, stored_time(delivery)));
+        });
+        part
     }
 
     /// The record of an event, before the format is applied.
@@ -95,15 +100,28 @@ impl Encoder {
 }
 
 impl Files {
-    pub(crate) fn new(encoder: Arc<Encoder>, batch: &[Delivery<'_>]) -> Self {
-        let places =
-            batch.first().and_then(|it| it.place).zip(batch.last().and_then(|it| it.place));
-        let range = places.map(|(first, last)| {
-            format!("{:019}-{:019}-{}", first.offset, last.offset, first.stream)
+    pub(crate) fn new(encoder: Arc<Encoder>, batch: &dyn Deliveries) -> Self {
+        let place = |index: usize| {
+            let mut place = None;
+            batch.visit(index..index + 1, &mut |delivery| {
+                place = delivery.place.map(|place| (place.offset, place.stream.to_owned()));
+            });
+            place
+        };
+        let range = batch.count().checked_sub(1).and_then(|last| {
+            let (first, stream) = place(0)?;
+            Some(format!("{first:019}-{:019}-{stream}", place(last)?.0))
         });
-        let unplaced = batch.iter().filter(|_| range.is_none());
-        let ids = unplaced.flat_map(|it| ["\n", it.id, "\n", it.replay.unwrap_or_default()]);
-        let deliveries = [&*encoder.target.path].into_iter().chain(ids).collect::<String>().into();
+
+        let mut deliveries = digest::Context::new(&digest::SHA256);
+        if range.is_none() {
+            deliveries.update(encoder.target.path.as_bytes());
+            batch.visit(0..batch.count(), &mut |delivery| {
+                for text in ["\n", delivery.id, "\n", delivery.replay.unwrap_or_default()] {
+                    deliveries.update(text.as_bytes());
+                }
+            });
+        }
         Self {
             encoder,
             folders: BTreeMap::new(),
@@ -171,8 +189,7 @@ impl Files {
     fn name(&self, stored: Timestamp, contents: &[u8]) -> String {
         self.range.clone().unwrap_or_else(|| {
             // With the contents in the hash, a file never replaces a different one.
-            let mut hash = digest::Context::new(&digest::SHA256);
-            hash.update(&self.deliveries);
+            let mut hash = self.deliveries.clone();
             hash.update(contents);
             let hash =
                 hash.finish().as_ref()[..16].iter().fold(0, |all, it| all << 8 | u128::from(*it));

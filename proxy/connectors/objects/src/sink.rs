@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use connector::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
+use connector::{
+    CompiledTarget, Context, Deliveries, Delivery, Finding, Outgoing, Receipt, SequentialSink,
+    Sink, SinkError,
+};
 use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -34,12 +37,15 @@ pub(crate) struct ObjectSink {
     bucket: Mutex<Option<Arc<Bucket>>>,
 }
 
-impl Sink for ObjectSink {
-    fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
+impl SequentialSink for ObjectSink {
+    fn write_each<'a>(
+        &'a self,
+        batch: &'a dyn Deliveries,
+    ) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
             let mut files = Files::new(self.current_encoder().await?, batch);
-            for part in batch.chunks(PART_EVENTS) {
-                let part = self.encoder.own(part);
+            for start in (0..batch.count()).step_by(PART_EVENTS) {
+                let part = self.encoder.own(batch, start..batch.count().min(start + PART_EVENTS));
                 files = blocking(move || files.with(part)).await??;
             }
             let Encoded { files, failures } = blocking(move || files.finish()).await??;
@@ -49,13 +55,23 @@ impl Sink for ObjectSink {
             Ok(Receipt { status: None, failures })
         })
     }
+}
+
+impl Sink for ObjectSink {
+    fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
+        Box::pin(async move { self.write_each(&batch).await })
+    }
+
+    fn sequential(&self) -> Option<&dyn SequentialSink> {
+        Some(self)
+    }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
         let encoder = self.encoder_for(self.context.services.formats().registry())?;
         let Encoder { target, format, .. } = &*encoder;
-        let batch = [*delivery];
+        let batch = std::slice::from_ref(delivery);
         let mut encoded =
-            Files::new(encoder.clone(), &batch).with(encoder.own(&batch))?.finish()?;
+            Files::new(encoder.clone(), &batch).with(encoder.own(&batch, 0..1))?.finish()?;
         if let Some((_, refusal)) = encoded.failures.pop() {
             return Err(refusal);
         }

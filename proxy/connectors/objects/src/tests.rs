@@ -51,8 +51,10 @@ fn encode(mut config: Value, data: &[&str], is_placed: bool) -> Result<Encoded, 
     });
     let encoder = Arc::new(encoder);
     let batch = Vec::from_iter(deliveries);
-    let files = Files::new(encoder.clone(), &batch);
-    batch.chunks(2).try_fold(files, |files, part| files.with(encoder.own(part)))?.finish()
+    let batch = batch.as_slice();
+    let part = |start| encoder.own(&batch, start..batch.len().min(start + 2));
+    let mut parts = (0..batch.len()).step_by(2).map(part);
+    parts.try_fold(Files::new(encoder.clone(), &batch), Files::with)?.finish()
 }
 
 #[test]

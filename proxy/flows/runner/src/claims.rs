@@ -96,7 +96,7 @@ impl Claims {
 
 /// A number that is equal for tables that have the same name and the same copy.
 fn copy_number(target: &CompiledTarget, table: &str, parcel: &Parcel) -> Option<u64> {
-    let place = name_clashes::place(target, &parcel.event)?;
+    let place = name_clashes::place(target, parcel.event())?;
     let name = table.rsplit('.').next()?;
     let schema = place.schema.unwrap_or_default();
     Some(names::table_number(&format!("{name}\0{schema}\0{}", place.name)))

@@ -4,10 +4,14 @@
 //! becomes a dead letter.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use connector::{CompiledTarget, Delivery, Guarantee, Remedy, Sink, SinkError, TablePlace};
+use connector::{
+    CompiledTarget, Deliveries, Delivery, Guarantee, Remedy, Sink, SinkError, TablePlace,
+};
+use events::event::Event;
 use events::rule::Order;
 use flow::api::{Failure, FlowAlteration};
 use futures_util::future::BoxFuture;
@@ -21,7 +25,7 @@ use crate::host::Skip;
 use crate::log::BrokerLog;
 use crate::meter::{PAUSE_MAX, TaskMeter};
 use crate::name_clashes::{NameClashes, Route};
-use crate::parcel::Parcel;
+use crate::parcel::{Compressor, Parcel};
 use crate::send::send_all;
 use crate::shared::{Instance, is_built_in};
 use crate::topology::Spec;
@@ -51,6 +55,7 @@ pub(crate) struct Deliverer {
     /// The task that reads the outbox, if there is one.
     pub(crate) spec: Option<Spec>,
     opened: Mutex<Option<Arc<Opened>>>,
+    compressor: OnceLock<Option<Compressor>>,
     name_clashes: NameClashes,
     /// The earliest time of the next attempt under the target's rate limit.
     next_attempt: Mutex<Instant>,
@@ -79,6 +84,25 @@ struct BatchError {
     is_refusal: bool,
 }
 
+/// One attempt at a batch, for a sink that needs one event at a time.
+struct Parcels<'a> {
+    deliverer: &'a Deliverer,
+    batch: &'a [&'a Parcel],
+    attempt: u32,
+}
+
+impl Deliveries for Parcels<'_> {
+    fn count(&self) -> usize {
+        self.batch.len()
+    }
+
+    fn visit(&self, indexes: Range<usize>, visitor: &mut dyn FnMut(&Delivery<'_>)) {
+        for parcel in &self.batch[indexes] {
+            visitor(&self.deliverer.delivery(parcel, &parcel.peek(), self.attempt));
+        }
+    }
+}
+
 impl Deliverer {
     pub(crate) fn name(&self) -> &str {
         &self.instance.flow.plan.targets()[self.index].target.name
@@ -97,9 +121,16 @@ impl Deliverer {
             refused_tables: BTreeMap::new(),
             spec: None,
             opened: Mutex::default(),
+            compressor: OnceLock::new(),
             name_clashes: NameClashes::default(),
             next_attempt: Mutex::new(clock::instant()),
         }
+    }
+
+    /// Present if the events for this target should wait in compressed form.
+    pub(crate) fn compressor(&self) -> Option<&Compressor> {
+        let is_sequential = || self.open().is_ok_and(|opened| opened.sink.sequential().is_some());
+        self.compressor.get_or_init(|| is_sequential().then(Compressor::default)).as_ref()
     }
 
     /// Returns when the target has accepted or refused every event. The result has a dead letter
@@ -114,7 +145,7 @@ impl Deliverer {
             self.send(target, parcels).await
         } else if let Some(limits) = settings.batch {
             let mut refusals = Vec::new();
-            for group in target.split(parcels, |parcel| parcel.delivery(1, None)) {
+            for group in target.split(parcels, |parcel| parcel.delivery()) {
                 refusals.extend(self.write_all(cut(group, limits.count, limits.bytes)).await);
             }
             refusals
@@ -140,7 +171,7 @@ impl Deliverer {
     ) -> worker::Result<Option<Vec<Draft>>> {
         let opened = self.open()?;
         let (kept, skipped) = self.without_skipped(parcels.iter());
-        let mut groups = opened.target.split(kept, |parcel| parcel.delivery(1, None));
+        let mut groups = opened.target.split(kept, |parcel| parcel.delivery());
         groups.retain(|group| !group.is_empty());
 
         let refusals = match groups.len() {
@@ -168,7 +199,7 @@ impl Deliverer {
     ) -> Result<Vec<Draft>, SinkError> {
         let is_single = parcels.len() == 1;
         let (kept, skipped) = self.without_skipped(parcels.into_iter());
-        let mut groups = target.split(kept, |parcel| parcel.delivery(1, None));
+        let mut groups = target.split(kept, |parcel| parcel.delivery());
         groups.retain(|group| !group.is_empty());
         // Writing one group first would move the stored position past the events of the others.
         if groups.len() > 1 && self.stream.is_some() {
@@ -225,7 +256,7 @@ impl Deliverer {
     pub(crate) fn is_excluded(&self, parcel: &Parcel) -> bool {
         let database =
             self.instance.outside.iter().flatten().find_map(|outside| outside.source.database());
-        database.zip(parcel.event.subject.as_deref()).is_some_and(|(database, subject)| {
+        database.zip(parcel.subject()).is_some_and(|(database, subject)| {
             let target = &self.instance.flow.plan.targets()[self.index].target;
             (self.guarantee == Guarantee::Positions || flow::is_copy(target))
                 && database.is_excluded(subject)
@@ -250,7 +281,7 @@ impl Deliverer {
             }
 
             let mut skips = parcel.stored.into_iter().flat_map(|(offset, _)| self.skips(offset));
-            !skips.any(|skip| skip.subject.is_some() && skip.subject == parcel.event.subject)
+            !skips.any(|skip| skip.subject.is_some() && skip.subject.as_deref() == parcel.subject())
         })
     }
 
@@ -268,11 +299,11 @@ impl Deliverer {
             let origin = parcel.envelope.origin;
             let mut skips = parcel.stored.into_iter().flat_map(|(offset, _)| self.skips(offset));
             if is_skipped || skips.any(|skip| skip.subject.is_none()) {
-                Ok(self.instance.accepted_dead_letter(&parcel.event, failure, origin))
+                Ok(self.instance.accepted_dead_letter(parcel.event(), failure, origin))
             } else {
                 // Only the events of an outbox can be skipped.
                 let can_skip = parcel.stored.is_some();
-                self.instance.dead_letter_or_stop(&parcel.event, failure, origin, can_skip)
+                self.instance.dead_letter_or_stop(parcel.event(), failure, origin, can_skip)
             }
         };
 
@@ -401,16 +432,6 @@ impl Deliverer {
         let timeout_ms = opened.target.target.timeout_ms;
         self.wait_for_rate(target.target.rate_per_second, 1).await;
 
-        let stream = self.stream.as_deref();
-        let accepted = self.accepted.map(|accepted| accepted.number);
-        let deliveries: Vec<Delivery<'_>> = batch
-            .iter()
-            .map(|parcel| Delivery {
-                accepted,
-                table_place: self.table_place(parcel),
-                ..parcel.delivery(attempt, stream)
-            })
-            .collect();
         let writing = outside::caught(async {
             Box::pin(self.check_name_clashes(target, batch)).await?;
             for parcel in batch {
@@ -418,7 +439,11 @@ impl Deliverer {
                     Box::pin(self.check_truncation(target, parcel)).await?;
                 }
             }
-            opened.sink.write(&deliveries).await
+            let Some(sink) = opened.sink.sequential() else {
+                let deliveries = batch.iter().map(|it| self.delivery(it, it.event(), attempt));
+                return opened.sink.write(&Vec::from_iter(deliveries)).await;
+            };
+            sink.write_each(&Parcels { deliverer: self, batch, attempt }).await
         });
         let written = match tokio::time::timeout(Duration::from_millis(timeout_ms), writing).await {
             Ok(written) => written.unwrap_or_else(|panic| Err(SinkError::retryable(panic))),
@@ -428,7 +453,7 @@ impl Deliverer {
         let mut failures = match written {
             Ok(receipt) => receipt.failures,
             Err(error) => {
-                let is_refusal = is_refusal(&error, target, &deliveries);
+                let is_refusal = is_refusal(&error, target, batch);
                 return Err(BatchError { error, is_refusal });
             }
         };
@@ -437,7 +462,7 @@ impl Deliverer {
         failures.dedup_by_key(|(index, _)| *index);
         let mut outcome = Attempt::default();
         for (index, error) in failures.into_iter().filter(|(index, _)| *index < batch.len()) {
-            if is_refusal(&error, target, &deliveries[index..=index]) {
+            if is_refusal(&error, target, &batch[index..=index]) {
                 outcome.refused.push((batch[index], error.message));
             } else {
                 outcome.failed.push((batch[index], error));
@@ -446,12 +471,18 @@ impl Deliverer {
         Ok(outcome)
     }
 
-    fn table_place(&self, parcel: &Parcel) -> Option<TablePlace> {
-        self.is_ahead.map(|is_ahead| TablePlace {
+    /// `event` is the parcel's event.
+    fn delivery<'p>(&'p self, parcel: &'p Parcel, event: &'p Event, attempt: u32) -> Delivery<'p> {
+        let table_place = self.is_ahead.map(|is_ahead| TablePlace {
             table: names::table_number(parcel.table()),
             is_ahead,
             accepted_table: self.accepted.and_then(|accepted| accepted.table),
-        })
+        });
+        Delivery {
+            accepted: self.accepted.map(|accepted| accepted.number),
+            table_place,
+            ..parcel.attempt(event, attempt, self.stream.as_deref())
+        }
     }
 
     async fn check_name_clashes(
@@ -474,7 +505,7 @@ impl Deliverer {
         let route = Route { database, plan: &self.instance.flow.plan, index: self.index, target };
         if route.needs_check() {
             for parcel in batch {
-                self.name_clashes.check(route, &parcel.event).await?;
+                self.name_clashes.check(route, parcel.event()).await?;
             }
         }
         Ok(())
@@ -492,7 +523,7 @@ impl Deliverer {
             return Ok(());
         }
 
-        let other = listing::sharer(&self.instance, target, &parcel.event).await;
+        let other = listing::sharer(&self.instance, target, parcel.event()).await;
         let Some(other) = other.map_err(SinkError::retryable)? else { return Ok(()) };
         Err(SinkError::refused(format!(
             "the source has truncated a table, but its copy also has the rows of {other}; delete \
@@ -511,7 +542,7 @@ impl Deliverer {
         let mut by_topic: BTreeMap<_, (Vec<&Parcel>, Vec<_>)> = BTreeMap::new();
 
         for parcel in parcels {
-            match connector::topic_message(target, context, &parcel.delivery(1, None)) {
+            match connector::topic_message(target, context, &parcel.delivery()) {
                 Ok(message) => {
                     let key = message.group.unwrap_or_else(|| parcel.envelope.number.to_string());
                     let address = (message.nameservers.unwrap_or_default(), message.topic);
@@ -548,13 +579,13 @@ impl Deliverer {
 
 /// Events with the same lane are delivered in order.
 fn lane(parcel: &Parcel, order: Order) -> (u32, Option<&str>) {
-    let key = parcel.event.attribute("partitionkey").or(parcel.event.subject.as_deref());
+    let key = parcel.event().attribute("partitionkey").or(parcel.subject());
     (parcel.envelope.number, key.filter(|_| order != Order::Queue))
 }
 
 /// Whether an error is caused by the events. An error that every event would get is waited out
 /// instead, because the whole source would otherwise drain into the dead letters.
-fn is_refusal(error: &SinkError, target: &CompiledTarget, batch: &[Delivery<'_>]) -> bool {
+fn is_refusal(error: &SinkError, target: &CompiledTarget, batch: &[&Parcel]) -> bool {
     let computed = || target.target.config.iter().filter(|(_, value)| value.constant().is_none());
     match error.status {
         _ if error.is_retryable => false,
@@ -569,7 +600,7 @@ fn is_refusal(error: &SinkError, target: &CompiledTarget, batch: &[Delivery<'_>]
         // settings are.
         None => computed().any(|(key, _)| {
             key != "body"
-                || batch.iter().any(|delivery| target.parameter(key, delivery.event).is_err())
+                || batch.iter().any(|parcel| target.parameter(key, &parcel.peek()).is_err())
         }),
     }
 }

@@ -194,9 +194,12 @@ pub(crate) async fn next_parcel(
             None => {}
         }
 
-        let parcel = Parcel::new(envelope, &entry, position.last);
+        let mut parcel = Parcel::new(envelope, &entry, position.last);
         if !deliverer.is_excluded(&parcel) {
-            return Ok(Some((parcel, memory + size_of::<Parcel>())));
+            if let Some(compressor) = deliverer.compressor() {
+                compressor.compress(&mut parcel, &entry);
+            }
+            return Ok(Some((parcel, memory + Parcel::OVERHEAD_BYTES)));
         }
     }
     Ok(None)

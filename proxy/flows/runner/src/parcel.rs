@@ -1,10 +1,14 @@
 //! An event on its way to an outside target, and the encodings that carry it through a broker unchanged.
 
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
+
 use backend::Entry;
 use connector::Delivery;
 use events::event::{DataForm, Event, TRACEPARENT};
 use flow_state::{Stamp, payload};
 use json::scan;
+use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
 use protocol::properties;
 
 use crate::draft::{self, Envelope};
@@ -12,36 +16,107 @@ use crate::draft::{self, Envelope};
 /// The property of an outbox message whose body is the whole event in binary form.
 const PACKED: &str = "EB_FLOW_PACKED";
 
+/// The length of the start of an event from which later events can copy. It covers the usual attributes.
+const DICTIONARY_BYTES: usize = 512;
+
 #[derive(Debug)]
 pub(crate) struct Parcel {
-    pub(crate) event: Event,
+    /// It is empty only while the event is compressed.
+    event: OnceLock<Box<Event>>,
+    compressed: Option<Compressed>,
+    subject: Option<Box<str>>,
+    bytes: usize,
+    is_truncation: bool,
+    /// Whether the outbox message has the binary form.
+    is_packed: bool,
     /// Has the delivery id, and the number of the task that produced the event.
     pub(crate) envelope: Envelope,
     /// The offset of the outbox message, and the latest store time up to it. Stock brokers have no outbox.
     pub(crate) stored: Option<(i64, i64)>,
 }
 
+/// The binary form of an event that waits for a large batch. A decoded event needs several times the size of its data.
+#[derive(Debug)]
+struct Compressed {
+    block: Box<[u8]>,
+    dictionary: Arc<[u8]>,
+}
+
+/// Compresses the events of one target. They have most of their attributes in common with the first one.
+#[derive(Debug, Default)]
+pub(crate) struct Compressor(OnceLock<Arc<[u8]>>);
+
+impl Compressor {
+    /// `entry` is the one from which the parcel was made.
+    pub(crate) fn compress(&self, parcel: &mut Parcel, entry: &Entry) {
+        if parcel.is_packed {
+            let packed = &entry.body[..];
+            let dictionary =
+                self.0.get_or_init(|| packed[..packed.len().min(DICTIONARY_BYTES)].into());
+            // An allocator may keep the whole block of a vector that has shrunk, so it is copied.
+            let block = compress_prepend_size_with_dict(packed, dictionary).as_slice().into();
+            parcel.compressed = Some(Compressed { block, dictionary: dictionary.clone() });
+            parcel.event.take();
+        }
+    }
+}
+
 impl Parcel {
+    /// The memory that a parcel needs besides its texts and its data.
+    pub(crate) const OVERHEAD_BYTES: usize = size_of::<Self>() + size_of::<Event>();
+
     pub(crate) fn new(envelope: Envelope, entry: &Entry, stored: Option<(i64, i64)>) -> Self {
         let is_packed = properties::contains(&entry.properties, PACKED);
         let packed = is_packed.then(|| payload::decode_event(&entry.body).ok()).flatten();
+        let is_packed = packed.is_some();
         let event = packed.unwrap_or_else(|| draft::event_or_raw("outbox", entry));
-        Self { event, envelope, stored }
+        Self {
+            subject: event.subject.as_deref().map(Box::from),
+            bytes: event.data.as_ref().map_or(0, |data| data.memory()),
+            is_truncation: matches!(event.kind.as_str(), "postgres.truncate" | "mysql.truncate"),
+            is_packed,
+            event: Box::new(event).into(),
+            compressed: None,
+            envelope,
+            stored,
+        }
+    }
+
+    /// The event. It stays decoded afterwards.
+    pub(crate) fn event(&self) -> &Event {
+        self.event.get_or_init(|| Box::new(self.decompress()))
+    }
+
+    /// The event. It does not stay decoded.
+    pub(crate) fn peek(&self) -> Cow<'_, Event> {
+        self.event.get().map_or_else(|| Cow::Owned(self.decompress()), |event| Cow::Borrowed(event))
+    }
+
+    fn decompress(&self) -> Event {
+        let Compressed { block, dictionary } =
+            self.compressed.as_ref().expect("an event is decoded or compressed");
+        let packed = decompress_size_prepended_with_dict(block, dictionary);
+        let event = packed.ok().and_then(|packed| payload::decode_event(&packed).ok());
+        event.expect("the event was decoded before it was compressed")
     }
 
     pub(crate) fn is_truncation(&self) -> bool {
-        matches!(self.event.kind.as_str(), "postgres.truncate" | "mysql.truncate")
+        self.is_truncation
+    }
+
+    pub(crate) fn subject(&self) -> Option<&str> {
+        self.subject.as_deref()
     }
 
     /// The source's table, if this is a change of a database.
     pub(crate) fn table(&self) -> &str {
-        self.event.subject.as_deref().unwrap_or_default()
+        self.subject().unwrap_or_default()
     }
 
     /// `DATABASE.SCHEMA.TABLE`, as far as the envelope of Debezium or Canal has these names. Unlike
     /// the subject, it is also known for the changes that other tools write.
     pub(crate) fn changed_table(&self) -> Option<String> {
-        let DataForm::Json(data) = self.event.data_form() else { return None };
+        let DataForm::Json(data) = self.event().data_form() else { return None };
         let data = data.trim_ascii();
         let envelope = object(data, "payload").unwrap_or(data);
         let source = object(envelope, "source").unwrap_or(envelope);
@@ -58,7 +133,7 @@ impl Parcel {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.event.data.as_ref().map_or(0, |data| data.memory())
+        self.bytes
     }
 
     /// The number of this event in its stream. A failover can truncate the outbox together with its reader's checkpoint,
@@ -67,8 +142,18 @@ impl Parcel {
         self.stored.map(|(offset, stored_ms)| Delivery::version_of(stored_ms, offset))
     }
 
-    pub(crate) fn delivery<'p>(&'p self, attempt: u32, stream: Option<&'p str>) -> Delivery<'p> {
-        let event = &self.event;
+    /// The first attempt outside a stream.
+    pub(crate) fn delivery(&self) -> Delivery<'_> {
+        self.attempt(self.event(), 1, None)
+    }
+
+    /// `event` is this parcel's event.
+    pub(crate) fn attempt<'p>(
+        &'p self,
+        event: &'p Event,
+        attempt: u32,
+        stream: Option<&'p str>,
+    ) -> Delivery<'p> {
         let version = self.number();
         let place = stream.zip(version).map(|(stream, offset)| connector::Place { stream, offset });
         let traceparent = event.attribute(TRACEPARENT);
@@ -114,7 +199,7 @@ mod tests {
             ("[1]", None),
         ] {
             let event = Event { data: Some(data.into()), ..Event::new("1", "/s", "t") };
-            let parcel = Parcel { event, envelope: Envelope::default(), stored: None };
+            let parcel = Parcel::new(Envelope::default(), &encode(&event, 999), None);
             assert_eq!(parcel.changed_table().as_deref(), expected, "{data}");
         }
     }
@@ -136,6 +221,7 @@ mod tests {
         unusual.extensions.push(("empty".into(), String::new()));
         unusual.others =
             vec![("TAGS".into(), "a\u{1}b\u{2}".into()), ("x-y".into(), "北京".into())];
+        let compressor = Compressor::default();
         for event in [event, unusual] {
             for data in [None, Some(&b""[..]), Some(b"\0"), Some(b"\xff\x01")] {
                 let event = Event { data: data.map(Into::into), ..event.clone() };
@@ -143,7 +229,13 @@ mod tests {
                     let outer =
                         draft::wrap("t", &Envelope::default(), encode(&event, body_bytes_max));
                     let (envelope, inner) = draft::unwrap(&outer.properties, &outer.body).unwrap();
-                    assert_eq!(Parcel::new(envelope, &inner, None).event, event);
+                    let mut parcel = Parcel::new(envelope, &inner, None);
+                    assert_eq!(*parcel.event(), event);
+
+                    compressor.compress(&mut parcel, &inner);
+                    assert_eq!(*parcel.peek(), event);
+                    assert_eq!(parcel.event.get().is_none(), body_bytes_max > 0);
+                    assert_eq!(*parcel.event(), event);
                 }
             }
         }

@@ -163,7 +163,7 @@ impl StreamReader {
         }
         let bytes: usize = self.held.drain(..length).map(|parcel| parcel.bytes()).sum();
         let left = self.held_bytes.0 - bytes;
-        self.held_bytes = (left, left + self.held.len() * size_of::<Parcel>());
+        self.held_bytes = (left, left + self.held.len() * Parcel::OVERHEAD_BYTES);
         (self.range_end, self.held_since_ms) = (None, clock::now_ms());
     }
 

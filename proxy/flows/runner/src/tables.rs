@@ -232,7 +232,7 @@ impl TableReader {
 
         let bytes: usize = self.held.drain(..length).map(|parcel| parcel.bytes()).sum();
         self.held_bytes -= bytes;
-        self.held_memory = self.held_bytes + self.held.len() * size_of::<Parcel>();
+        self.held_memory = self.held_bytes + self.held.len() * Parcel::OVERHEAD_BYTES;
         self.cursor.is_dirty = true;
     }
 

@@ -60,7 +60,7 @@ pub(super) async fn reason(
             format!("; the flow no longer reads this table, so run `{skip}`")
         }
         // The target's error has the statement that it wants the user to run.
-        _ if parcel.event.kind.ends_with(".schema") && error.is_retryable => {
+        _ if parcel.event().kind.ends_with(".schema") && error.is_retryable => {
             runnable = error.remedy.as_deref().cloned();
             if runnable.is_some() { deliverer.with_command("") } else { String::new() }
         }
@@ -90,7 +90,7 @@ pub(super) async fn reason(
     };
 
     let waits = if plan.options().has_independent_tables { "waits" } else { "stops all tables" };
-    let key = parcel.event.attribute("partitionkey").filter(|_| !error.is_retryable);
+    let key = parcel.event().attribute("partitionkey").filter(|_| !error.is_retryable);
     let row =
         key.map(|key| format!(" for `{}`", String::from_iter(key.chars().take(ROW_CHARS_MAX))));
     let cause = if remedy.starts_with(';') {

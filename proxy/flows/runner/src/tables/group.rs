@@ -178,7 +178,7 @@ pub(super) async fn linked_copies(
 
 /// MySQL can ignore the case of names.
 fn copy_of(target: &CompiledTarget, parcel: &Parcel) -> Option<String> {
-    listing::place(target, &parcel.event).map(|name| name.to_lowercase())
+    listing::place(target, parcel.event()).map(|name| name.to_lowercase())
 }
 
 fn reachable(start: String, links: Vec<[String; 2]>) -> BTreeSet<String> {
