@@ -48,6 +48,29 @@ fn an_upsert_keeps_absent_columns_and_refuses_unknown_fields() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn upserts_into_an_empty_table_keep_the_last_value_of_each_key() {
+    let server = Postgres::start(&["shop"], &[]);
+    let cluster = Cluster::standalone(&[]);
+    server.sql("shop", "CREATE TABLE stock (id int PRIMARY KEY, round int, note text NOT NULL)");
+    cluster.ok("topic create stock --queues 1", "");
+    // The first batches have only new keys. The next has new and known ones, and the last ones lack a required column.
+    let first = (0..250).map(|id| json!({"id": id, "round": 1, "note": "a\tb"}));
+    let second = (0..300).map(|id| json!({"id": id, "round": 2, "note": "c"}));
+    let third = (100..300).map(|id| json!({"id": id, "round": 3}));
+    let rows = first.chain(second).chain(third).map(|row| row.to_string());
+    cluster.ok("pub stock", &rows.collect::<Vec<_>>().join("\n"));
+
+    let mut target = server.end("shop", json!({"table": "stock", "mode": "upsert"}));
+    target["batch"] = json!({"count": 100, "windowMs": 200});
+    let source = json!({"type": "rocketmq", "config": {"topic": "stock", "start": "earliest"}});
+    save_flow(&cluster, "stock", &source, &[target]);
+    let query = "SELECT round, note, min(id), count(*) FROM stock GROUP BY 1, 2 ORDER BY 1";
+    cluster.wait("stock", "the rows", || server.admin("shop", query) == "2|c|0|100\n3|c|100|200");
+    assert_eq!(cluster.json("dead list --flow stock"), json!([]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn only_the_bad_rows_of_a_large_insert_are_refused() {
     let server = Postgres::start(&["shop"], &[]);
     let cluster = Cluster::standalone(&[]);

@@ -4,6 +4,7 @@ mod check;
 mod copying;
 mod errors;
 mod evolve;
+mod first_load;
 mod positions;
 mod statements;
 mod table;

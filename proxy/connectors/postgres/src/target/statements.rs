@@ -13,7 +13,7 @@ use crate::sql::{identifier, list};
 use crate::types::Scalar;
 
 /// Fewer rows are inserted faster without `COPY`.
-const COPY_ROWS_MIN: usize = 16;
+pub(super) const COPY_ROWS_MIN: usize = 16;
 /// The number of parameters after which a statement ends. The protocol allows 65,535.
 const PARAMETERS_MAX: usize = 8000;
 const COPY_MESSAGE_BYTES: usize = 64 * 1024;

@@ -22,6 +22,8 @@ pub(super) struct Table {
     pub(super) columns: Vec<Column>,
     /// Whether `COPY` has the same effect as `INSERT`, which is not so with views, rules and row-level security.
     pub(super) allows_copy: bool,
+    /// Whether `COPY` has the same effect as an upsert, or else violates the primary key.
+    pub(super) is_loadable: bool,
     /// Whether it is a table, and not a view or a foreign table.
     pub(super) is_stored: bool,
     /// Whether the user may run `TRUNCATE`, and that has the same effect as `DELETE`.
@@ -95,6 +97,12 @@ impl Table {
         name: &TableName,
         key: &[String],
     ) -> Result<Option<Self>> {
+        // The server needs much longer to plan the description than to find that there is no table.
+        let is_missing = format!("SELECT to_regclass({}) IS NULL", literal(&name.quoted()));
+        if client.query_one(&is_missing).await?.flag(0) {
+            return Ok(None);
+        }
+
         let records = client.query(&description(name)).await?;
         let Some(first) = records.first() else { return Ok(None) };
         let columns: Vec<Column> = records.iter().map(Column::read).collect::<Result<_>>()?;
@@ -122,6 +130,7 @@ impl Table {
             },
             columns,
             allows_copy: first.flag(1),
+            is_loadable: first.flag(1) && first.flag(21),
             is_stored: first.flag(16),
             allows_truncate: first.flag(17),
             primary_key: first.text(18),
@@ -140,7 +149,9 @@ impl Table {
                     ))
                 })
             };
-            table.destination.key = key.iter().map(column).collect::<Result<_>>()?;
+            let key: Vec<String> = key.iter().map(column).collect::<Result<_>>()?;
+            table.is_loadable &= key == table.destination.key;
+            table.destination.key = key;
         }
         let Destination { name, key, is_independent, unique, .. } = &mut table.destination;
         if !*is_independent {
@@ -150,6 +161,7 @@ impl Table {
             });
         }
         *is_independent &= !table.columns.iter().any(|it| it.is_loose && key.contains(&it.name));
+        table.is_loadable &= *is_independent;
         table.shape.key.clone_from(key);
         Ok(Some(table))
     }
@@ -235,6 +247,7 @@ fn description(name: &TableName) -> String {
         r"WITH found AS MATERIALIZED (
            SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relchecks,
              relkind IN ('r', 'p') AS is_stored,
+             relkind = 'r' AS has_own_file,
              relkind IN ('r', 'p') AND NOT relhasrules AND NOT relrowsecurity AS allows_copy,
              relkind IN ('r', 'p') AND NOT EXISTS (
                SELECT FROM pg_class part
@@ -269,7 +282,7 @@ fn description(name: &TableName) -> String {
            coalesce((SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
                     (SELECT typname FROM pg_type WHERE oid = base.oid AND typname = 'citext')),
            has_cascades, is_stored, allows_copy AND is_plain, primary_key, quote_ident(current_user),
-           format_type(atttypid, atttypmod)
+           format_type(atttypid, atttypmod), has_own_file
          FROM found JOIN pg_attribute ON attrelid = found.oid, {}
          WHERE attnum > 0 AND NOT attisdropped ORDER BY attnum",
         literal(&name.quoted()),

@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 use super::copying::Copying;
 use super::errors::classify;
+use super::first_load::FirstLoads;
 use super::table::{Table, TableName};
 use super::values::Conversion;
 use super::{check, evolve, positions, statements};
@@ -52,11 +53,24 @@ pub(super) struct Writer {
     begin: String,
     idle: Mutex<Vec<Connection>>,
     permits: Semaphore,
+    first_loads: FirstLoads,
+}
+
+/// The way in which a transaction writes its rows. After a refusal, it is repeated in a later way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    /// With [`FirstLoads`].
+    First,
+    Plain,
+    /// With current descriptions. A copy runs its statements singly.
+    Last,
 }
 
 struct Connection {
     client: Client,
     has_positions: bool,
+    /// Whether the current transaction has written upserts as inserts.
+    is_loading: bool,
     tables: HashMap<TableName, (Instant, Arc<Table>)>,
 }
 
@@ -97,6 +111,7 @@ impl Writer {
             begin,
             idle: Mutex::default(),
             permits: Semaphore::new(CONNECTIONS_MAX),
+            first_loads: FirstLoads::default(),
             target,
             context,
         })
@@ -111,7 +126,7 @@ impl Writer {
             }
         }
         let client = login::connect(&self.endpoint, dialer, &[]).await?;
-        Ok(Connection { client, has_positions: false, tables: HashMap::new() })
+        Ok(Connection { client, has_positions: false, is_loading: false, tables: HashMap::new() })
     }
 
     fn pop_idle(&self) -> Option<Connection> {
@@ -121,22 +136,25 @@ impl Writer {
     async fn write_batch(&self, mut batch: &[Delivery<'_>]) -> Result<(), SinkError> {
         let _permit = self.permits.acquire().await.map_err(SinkError::retryable)?;
         let mut connection = self.connection().await?;
-        let mut is_repeated = false;
+        let mut attempt = Attempt::First;
         while !batch.is_empty() {
             // Only a current description of the table can show that an event is at fault. A copy also has ways around
             // some refusals.
-            let may_repeat =
-                !is_repeated && (!connection.tables.is_empty() || self.options.mode == Mode::Cdc);
-            let error = match Box::pin(self.transaction(&mut connection, batch, is_repeated)).await
-            {
+            let may_repeat = attempt != Attempt::Last
+                && (!connection.tables.is_empty() || self.options.mode == Mode::Cdc);
+            connection.is_loading = false;
+            let error = match Box::pin(self.transaction(&mut connection, batch, attempt)).await {
                 Ok(count) => {
-                    (batch, is_repeated) = (&batch[count..], false);
+                    (batch, attempt) = (&batch[count..], Attempt::First);
                     continue;
                 }
                 Err(error) => error,
             };
             connection.client.output.clear();
             connection.tables.clear();
+            if connection.is_loading {
+                self.first_loads.end();
+            }
             if !error.is_refusal || connection.client.query("ROLLBACK").await.is_err() {
                 return Err(if error.is_refusal {
                     SinkError::retryable(error.message)
@@ -144,11 +162,11 @@ impl Writer {
                     error
                 });
             }
-            if !may_repeat {
+            if !may_repeat && !connection.is_loading {
                 self.idle.lock().push(connection);
                 return Err(error);
             }
-            is_repeated = true;
+            attempt = if connection.is_loading { Attempt::Plain } else { Attempt::Last };
         }
         self.idle.lock().push(connection);
         Ok(())
@@ -159,10 +177,10 @@ impl Writer {
         &self,
         connection: &mut Connection,
         batch: &[Delivery<'_>],
-        is_repeated: bool,
+        attempt: Attempt,
     ) -> Result<usize, SinkError> {
         let unwritten = self.begin(connection, batch).await?;
-        let count = self.step(connection, &batch[unwritten.clone()], is_repeated).await;
+        let count = self.step(connection, &batch[unwritten.clone()], attempt).await;
         Ok(unwritten.start + count.map_err(SinkError::of_table)?)
     }
 
@@ -171,13 +189,13 @@ impl Writer {
         &self,
         connection: &mut Connection,
         batch: &[Delivery<'_>],
-        is_repeated: bool,
+        attempt: Attempt,
     ) -> Result<usize, SinkError> {
         let options = &self.options;
         let (work, mut count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
         let last = batch[..count].last().and_then(|delivery| delivery.place);
         match work {
-            Work::Rows(rows) => self.rows(connection, rows, last, is_repeated).await?,
+            Work::Rows(rows) => self.rows(connection, rows, last, attempt).await?,
             Work::Truncation(name, data) => {
                 let table = &*self.describe(connection, &name).await?;
                 let mut copying = Copying { client: &mut connection.client, table, options };
@@ -231,7 +249,7 @@ impl Writer {
         connection: &mut Connection,
         rows: Vec<(Cow<'_, TableName>, Bytes)>,
         place: Option<Place<'_>>,
-        is_repeated: bool,
+        attempt: Attempt,
     ) -> Result<(), SinkError> {
         let mut tables = Vec::<(Cow<'_, TableName>, Arc<Table>)>::new();
         let mut events = Vec::with_capacity(rows.len());
@@ -256,10 +274,9 @@ impl Writer {
             }
         }
         for part in events.chunks(if mode == Mode::Insert { PART_EVENTS } else { usize::MAX }) {
-            client.flush().await?;
-            if let Err(error) =
-                self.send(client, &tables, part, place, is_repeated && mode == Mode::Cdc).await
-            {
+            connection.client.flush().await?;
+            if let Err(error) = self.send(connection, &tables, part, place, attempt).await {
+                let client = &mut connection.client;
                 // If an earlier part has failed, the server ignores a rollback until it gets `Sync`.
                 client.output.clear();
                 frontend::sync(&mut client.output);
@@ -273,13 +290,15 @@ impl Writer {
     /// Each event has the index of its table, and its data. Unless the statements run singly, they stay in the output.
     async fn send(
         &self,
-        client: &mut Client,
+        connection: &mut Connection,
         tables: &[&Table],
         events: &[(usize, Bytes)],
         place: Option<Place<'_>>,
-        runs_singly: bool,
+        attempt: Attempt,
     ) -> Result<(), SinkError> {
+        let Connection { client, is_loading, .. } = connection;
         let options = &self.options;
+        let runs_singly = attempt == Attempt::Last && options.mode == Mode::Cdc;
         let mut plan = Plan::default();
         for (index, data) in events {
             plan.add(options.mode, &tables[*index].destination, data)?;
@@ -288,7 +307,8 @@ impl Writer {
         if runs_singly {
             client.query(CHECK_AT_ONCE).await?;
         }
-        for statement in plan.statements() {
+        for mut statement in plan.statements() {
+            *is_loading |= attempt == Attempt::First && self.first_loads.convert(&mut statement);
             let table = tables.iter().find(|table| table.destination.name == statement.table.name);
             let table = table.expect("the plan has only these tables");
             if runs_singly {
@@ -334,6 +354,9 @@ impl Writer {
         let found = Table::find(&mut connection.client, name, &self.options.key).await?;
         let mut table = found.ok_or_else(|| Error::new(name.missing(&self.options)))?;
         table.convert(self.conversion);
+        if self.options.mode != Mode::Insert {
+            self.first_loads.observe(&mut connection.client, &table).await?;
+        }
         if self.options.mode == Mode::Cdc && table.is_stored && !table.destination.is_independent {
             table.read_triggers(&mut connection.client).await?;
         }
