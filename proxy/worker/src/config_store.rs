@@ -21,6 +21,7 @@ use protocol::header::send::ReadKey;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::reply::ReplyCode;
 use remoting::clock;
+use tokio::sync::Semaphore;
 use tracing::{debug, warn};
 
 use crate::topics::{self, Queue};
@@ -31,6 +32,8 @@ use table::{Change, Table};
 const PULL_BATCH: i32 = 32;
 /// How long a writer waits to read its own change.
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this time, a caller no longer waits for the read of another, whose broker may be frozen.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 /// How often the store looks for values to rewrite.
 const RENEW_PERIOD: Duration = Duration::from_secs(3600);
 /// The age at which a value is rewritten. It is well below the usual retention of brokers.
@@ -67,11 +70,13 @@ pub struct ConfigStore {
     backend: Arc<Backend>,
     names: ConfigNames,
     table: Mutex<Table>,
+    /// Held by the caller that reads to the end of the topic for the others.
+    turn: Semaphore,
 }
 
 impl ConfigStore {
     pub fn new(backend: Arc<Backend>, names: ConfigNames) -> Self {
-        Self { backend, names, table: Mutex::default() }
+        Self { backend, names, table: Mutex::default(), turn: Semaphore::new(1) }
     }
 
     pub fn get(&self, key: &str) -> Option<Versioned> {
@@ -160,9 +165,22 @@ impl ConfigStore {
         self.backend.other_clusters().take(&cluster)
     }
 
-    /// Reads to the end of the topic.
+    /// Reads to the end of the topic. Concurrent callers share a read that begins after their calls.
     pub async fn read_all(&self) -> Result<(), Failed> {
+        let earlier = self.table.lock().reads_begun;
+        let _turn = tokio::time::timeout(TURN_WAIT_MAX, self.turn.acquire()).await;
+        let number = {
+            let mut table = self.table.lock();
+            if table.last_complete_read > earlier {
+                return Ok(());
+            }
+            table.reads_begun += 1;
+            table.reads_begun
+        };
+
         while self.read(Duration::ZERO).await? {}
+        let mut table = self.table.lock();
+        table.last_complete_read = table.last_complete_read.max(number);
         Ok(())
     }
 
@@ -269,10 +287,11 @@ impl ConfigStore {
         };
 
         let reading = async {
+            self.read_all().await?;
             while self.table.lock().next <= offset {
-                self.read(Duration::ZERO).await?;
+                self.read_all().await?;
             }
-            self.read_all().await
+            Ok::<_, Failed>(())
         };
         let read = tokio::time::timeout(READ_BACK_TIMEOUT, reading).await;
         read.map_err(|_| {

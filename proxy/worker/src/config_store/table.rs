@@ -86,6 +86,9 @@ pub(super) struct Table {
     pub(super) compacted: bool,
     /// True once the topic has been read to its end.
     pub(super) is_loaded: bool,
+    /// Reads to the end of the topic are numbered from 1 when they begin.
+    pub(super) reads_begun: u64,
+    pub(super) last_complete_read: u64,
     /// The broker that stores the records.
     pub(super) holder: Option<String>,
     /// The brokers that were asked to create the marker topic.
@@ -112,6 +115,7 @@ impl Table {
         self.next = 0;
         self.newest = None;
         self.is_loaded = false;
+        self.last_complete_read = 0;
     }
 
     /// Whether the entries were read from another broker than this one.
