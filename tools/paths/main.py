@@ -1,6 +1,6 @@
 """Times features through their interfaces, on a small and a ten times larger input.
 
-It needs Linux, kcat and `integration-tests/connectors/install kafka kafka_python`.
+It needs Linux, kcat and `integration-tests/connectors/install kafka kafka_python postgres s3`.
 """
 
 import argparse
@@ -10,7 +10,8 @@ import tempfile
 from pathlib import Path
 
 import servers
-from rows import ROWS, Row
+from inputs import Row
+from rows import ROWS
 from servers import Cost, PathError
 
 COLUMNS = "{:20} {:>8} {:>8} {:>11} {:>11} {:>6} {:>7}  {}"

@@ -1,19 +1,16 @@
 """The paths that are timed. Each row checks its result, and returns its cost and a baseline's."""
 
 import json
-import random
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 
+import databases
+import queries
 import servers
-from servers import INSTALLED, Cost, FerroMQ, PathError, Server, run, wait
-
-type Costs = tuple[Cost, Cost | None]
+from inputs import Costs, Row, apply, check, fill, orders, topic_source
+from servers import INSTALLED, Cost, FerroMQ, Server, run, wait
 
 IDLE_SECONDS = 30
-SKUS = 3000
 ADMIN_CLIENT = """
 import sys
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -27,39 +24,6 @@ else:
 for result in results.values():
     result.result()
 """
-
-
-@dataclass(frozen=True)
-class Row:
-    name: str
-    # The size of the larger input, in messages or topics.
-    size: int
-    baseline: str
-    measure: Callable[[FerroMQ, int], Costs]
-
-
-def orders(count: int) -> str:
-    """Lines of a key, a tab and an order of about 300 bytes."""
-
-    def line(number: int) -> str:
-        customer = f"customer-{random.randrange(10_000)}"
-        items = [{"sku": f"sku-{random.randrange(SKUS)}", "count": it} for it in (1, 2, 3)]
-        order = {"id": number, "customer": customer, "items": items}
-        return f"{customer}\t{json.dumps(order | {'note': random.randbytes(64).hex()})}\n"
-
-    return "".join(map(line, range(count)))
-
-
-def check(what: str, found: int, expected: int) -> None:
-    if found != expected:
-        raise PathError(f"expected {expected} {what}, but found {found}")
-
-
-def fill(server: FerroMQ, count: int) -> None:
-    server.run("topic", "create", "orders")
-    lines = orders(min(count, 100_000))
-    for _ in range(max(1, count // 100_000)):
-        server.run("pub", "orders", "--key-separator", "\t", text=lines)
 
 
 def kcat(server: Server, *arguments: str) -> list[str]:
@@ -95,16 +59,6 @@ def consume(server: FerroMQ, count: int, *, to_file: bool) -> Costs:
     return measure(own), measure(kcat(server, *group))
 
 
-def group_by(server: FerroMQ, count: int) -> Costs:
-    fill(server, count)
-    query = """SELECT item.value ->> 'sku' AS sku, count(*) AS items
-        FROM topic('orders') AS o, json_each(o.body, '$.items') AS item GROUP BY 1"""
-    with server.measure() as cost:
-        printed = server.run("sql", query, "--timeout", "10m", "-o", "json")
-    check("items", sum(row["items"] for row in json.loads(printed)), 3 * count)
-    return cost, None
-
-
 def change_topics(verb: str, server: FerroMQ, count: int) -> Costs:
     def measure(server: Server) -> Cost:
         client = [str(INSTALLED / "kafka-python/bin/python"), "-c", ADMIN_CLIENT, str(server.port)]
@@ -123,15 +77,14 @@ def change_topics(verb: str, server: FerroMQ, count: int) -> Costs:
 
 def write_files(kind: str, server: FerroMQ, count: int) -> Costs:
     fill(server, count)
-    source = {"type": "rocketmq", "config": {"topic": "orders", "start": "earliest"}}
     config = {"url": "file://lake", "format": kind}
-    flow = {"name": "lake", "source": source}
+    flow = {"name": "lake", "source": topic_source("orders")}
     batch = {"count": count, "bytes": 32 << 20, "windowMs": 60_000}
     target = {"name": "files", "type": "s3", "batch": batch, "config": config}
     (server.folder / "files/lake").mkdir()
 
     with server.measure() as cost:
-        server.run("apply", "-f", "-", text=json.dumps({"flows": [flow | {"targets": [target]}]}))
+        apply(server, flows=[flow | {"targets": [target]}])
         wait("a file", lambda: any((server.folder / "files/lake").glob(f"[!.]*/**/*.{kind}")))
     return cost, None
 
@@ -145,10 +98,10 @@ def idle_mirror(server: FerroMQ, count: int) -> Costs:
 
     with servers.ferromq(server.program, server.folder / "source") as source:
         topics = [{"name": f"orders-{number}"} for number in range(count)]
-        source.run("apply", "-f", "-", text=json.dumps({"topics": topics}))
+        apply(source, topics=topics)
         origin = {"site": "a", "nameserver": f"127.0.0.1:{source.nameserver}"}
         mirror = {"name": "standby", "from": origin, "to": {"site": "b"}, "topics": ["orders-*"]}
-        server.run("apply", "-f", "-", text=json.dumps({"mirrors": [mirror]}))
+        apply(server, mirrors=[mirror])
         wait("the topics", lambda: server.run("topic", "list").count("orders-") >= count)
         return idle(), None
 
@@ -158,7 +111,8 @@ ROWS = [
     Row("pub-delay", 200_000, "kcat", partial(publish, "--delay 1h")),
     Row("sub-group-file", 200_000, "kcat", partial(consume, to_file=True)),
     Row("sub-group-pipe", 200_000, "kcat", partial(consume, to_file=False)),
-    Row("sql-group-by", 2_000_000, "", group_by),
+    *queries.ROWS,
+    *databases.ROWS,
     Row("kafka-create-topics", 2000, "Kafka", partial(change_topics, "create")),
     Row("kafka-delete-topics", 2000, "Kafka", partial(change_topics, "delete")),
     Row("files-jsonl", 100_000, "", partial(write_files, "jsonl")),

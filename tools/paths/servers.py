@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import socket
 import subprocess
 import threading
@@ -29,7 +30,7 @@ class PathError(Exception):
 @dataclass
 class Cost:
     seconds: float = 0
-    # The CPU time of the commands, and of the server.
+    # The CPU time of the commands and of a database, and that of the server.
     client_cpu: float = 0
     server_cpu: float = 0
     # The most anonymous memory that the server has added.
@@ -116,7 +117,8 @@ def wait(event: str, has_happened: Callable[[], bool]) -> None:
 def ferromq(program: Path, folder: Path) -> Iterator[FerroMQ]:
     """A standalone server with the default settings, apart from its ports and folders."""
     (folder / "files").mkdir(parents=True)
-    (folder / "proxy.json").write_text(json.dumps({"eventFileDirectory": str(folder / "files")}))
+    settings = {"eventFileDirectory": str(folder / "files"), "eventTargetNetworks": "127.0.0.0/8"}
+    (folder / "proxy.json").write_text(json.dumps(settings))
     nameserver, proxy = free_ports()
     flags = f"--nameserver-port {nameserver} --proxy-port {proxy} --broker-port 0 --data data"
     flags += " --proxy-config proxy.json --set httpPort=off"
@@ -143,7 +145,7 @@ def kafka(folder: Path) -> Iterator[Server]:
 
 
 @contextmanager
-def started(command: list[str], folder: Path, port: int) -> Iterator[int]:
+def started(command: list[str], folder: Path, port: int, end: int = signal.SIGKILL) -> Iterator[int]:
     log = folder / "server.log"
     with log.open("w") as output:
         process = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output)
@@ -159,7 +161,7 @@ def started(command: list[str], folder: Path, port: int) -> Iterator[int]:
         time.sleep(2)
         yield process.pid
     finally:
-        process.kill()
+        process.send_signal(end)
         process.wait()
 
 
