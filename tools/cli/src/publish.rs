@@ -95,7 +95,12 @@ impl Args {
         let has_line_keys = self.key_separator.is_some() || self.key_field.is_some();
         let is_whole =
             self.body().is_some() || self.record.tombstone || self.file.is_some() && !has_line_keys;
-        let input = self.input.unwrap_or(if is_whole { Input::Raw } else { Input::Lines });
+        let input = match self.input {
+            Some(input) => input,
+            None if is_whole => Input::Raw,
+            None if self.key_field.is_some() && self.has_extension(["csv", "tsv"]) => Input::Csv,
+            None => Input::Lines,
+        };
         let problem = if self.body().is_some() && input != Input::Raw {
             "--input applies to standard input or --file, not to a body on the command line"
         } else if self.key_separator.is_some() && input != Input::Lines {
@@ -106,6 +111,11 @@ impl Args {
             return Ok(input);
         };
         Err(Failure::Wrong(problem.to_owned()))
+    }
+
+    fn has_extension(&self, extensions: [&str; 2]) -> bool {
+        let own = self.file.as_ref().and_then(|path| path.extension());
+        own.is_some_and(|own| extensions.iter().any(|it| own.eq_ignore_ascii_case(it)))
     }
 
     fn open(&self) -> Result<Box<dyn BufRead + Send>> {
@@ -176,7 +186,6 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     producer.is_stream = true;
     template.sends_empty_lines =
         args.key.is_some() && !template.writer.is_used() && producer.is_compacted().await;
-    let is_json = input == Input::Json;
     let is_file = args.file.as_ref().is_some_and(|path| path.is_file());
     // Standard input may be silent for a long time, which is no reason to report progress.
     let progress = is_file.then(|| Progress::start("checking the file"));
@@ -186,11 +195,11 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
             total += 1;
             true
         };
-        template.read(args.open()?, is_json, count).context("nothing was sent")?;
+        template.read(args.open()?, input, count).context("nothing was sent")?;
         progress.label("sending messages");
         progress.set(0, Some(total));
     }
-    let sent = send_lines(&mut producer, template, args.open()?, is_json, progress).await;
+    let sent = send_lines(&mut producer, template, args.open()?, input, progress).await;
     let skipped = sent.with_context(|| format!("after {}", counted(producer.sent, "message")))?;
     if skipped > 0 && !args.quiet {
         notice(&format!("empty lines are not sent; {skipped} skipped"));
@@ -208,8 +217,10 @@ async fn whole_body(args: &Args) -> Result<Vec<u8>> {
     if let Some(body) = args.body() {
         return Ok(body.as_bytes().to_vec());
     }
-    let extension = args.file.as_ref().and_then(|path| path.extension());
-    if args.input.is_none() && extension.is_some_and(|it| it == "jsonl" || it == "ndjson") {
+    if args.input.is_none() && args.has_extension(["csv", "tsv"]) {
+        notice("the file is sent as one message; `--input csv` sends one for each record");
+    }
+    if args.input.is_none() && args.has_extension(["jsonl", "ndjson"]) {
         notice(
             "the file is sent as one message; `--input lines` or `--input json` sends one for each line",
         );
@@ -231,14 +242,14 @@ async fn send_lines(
     producer: &mut Producer<'_>,
     template: Template,
     input: Box<dyn BufRead + Send>,
-    is_json: bool,
+    format: Input,
     progress: Option<Progress>,
 ) -> Result<u64> {
     let (sender, mut drafts) = mpsc::channel(2 * BATCH_MESSAGES_MAX);
     // Reading may block, so it has its own thread.
     let reader = spawn_blocking(move || {
         let mut bytes = 0;
-        template.read(input, is_json, |draft| {
+        template.read(input, format, |draft| {
             bytes += draft.body.len();
             let is_open = sender.blocking_send(draft).is_ok();
             if bytes > READ_AHEAD_BYTES {

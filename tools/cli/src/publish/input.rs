@@ -1,7 +1,7 @@
 //! Turns the input of `ferromq pub` into messages.
 
 use std::collections::BTreeMap;
-use std::io::BufRead;
+use std::io::{BufRead, Read as _};
 
 use admin::record::{Field, Parts, is_header};
 use admin::send::{Draft, is_managed};
@@ -26,6 +26,10 @@ pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
 ///
 /// An escape in JSON takes six bytes.
 const JSON_BYTES_MAX: usize = 6 * BODY_BYTES_MAX;
+/// Limit (Command line): Input of `pub --input csv`.
+///
+/// The reader needs the whole text.
+const CSV_BYTES_MAX: u64 = 256 << 20;
 /// The fields of `sub -o json` and of the HTTP API's export that describe the stored message.
 const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size decoded decodedKey";
 
@@ -35,6 +39,8 @@ pub enum Input {
     Lines,
     /// Each line is a message as `ferromq sub -o json` prints it
     Json,
+    /// Each record of CSV with a header becomes a JSON object of strings
+    Csv,
     /// The whole input is the body of one message
     Raw,
 }
@@ -79,9 +85,14 @@ impl Template {
     pub(super) fn read(
         &self,
         input: impl BufRead,
-        is_json: bool,
+        format: Input,
         mut each: impl FnMut(Draft) -> bool,
     ) -> Result<u64> {
+        if format == Input::Csv {
+            return self.read_csv(input, &mut each).map(|()| 0);
+        }
+
+        let is_json = format == Input::Json;
         let mut lines = Lines::new(input, if is_json { JSON_BYTES_MAX } else { BODY_BYTES_MAX })?;
         let mut skipped = 0;
         for number in 1_u64.. {
@@ -101,6 +112,31 @@ impl Template {
             }
         }
         Ok(skipped)
+    }
+
+    fn read_csv(&self, input: impl BufRead, each: &mut dyn FnMut(Draft) -> bool) -> Result<()> {
+        let mut bytes = Vec::new();
+        input.take(CSV_BYTES_MAX + 1).read_to_end(&mut bytes).context("cannot read the input")?;
+        if bytes.len() as u64 > CSV_BYTES_MAX {
+            let limit = CSV_BYTES_MAX >> 20;
+            bail!(Failure::Wrong(format!("the CSV is larger than {limit} MiB; split it")));
+        }
+        let text = protocol::text::decode(&bytes)
+            .map_err(|error| Failure::Wrong(format!("cannot read the CSV: {error}")))?;
+
+        let mut number = 0;
+        let mut is_open = true;
+        let read = flow::Csv::WITH_HEADER.read(&text, |record| {
+            number += 1;
+            let invalid = |error| flow::Failure::new(format!("CSV record {number}: {error:#}"));
+            let draft = Draft { body: record.into_bytes(), ..Draft::default() };
+            is_open = each(self.complete(draft, None, false).map_err(invalid)?);
+            is_open.then_some(()).ok_or_else(|| flow::Failure::new("sending has ended"))
+        });
+        match read {
+            Err(failure) if is_open => Err(Failure::Wrong(failure.to_string()).into()),
+            _ => Ok(()),
+        }
     }
 
     fn of_line(&self, mut line: Vec<u8>) -> Result<Draft> {
@@ -229,6 +265,34 @@ fn field(body: &[u8], path: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn csv_is_read_as_spreadsheets_save_it() {
+        let template = Template { key_field: Some("id".to_owned()), ..Template::default() };
+        let read = |bytes: &[u8]| {
+            let mut messages = Vec::new();
+            let read = template.read(bytes, Input::Csv, |draft| {
+                let body = String::from_utf8(draft.body).unwrap();
+                messages.push(format!("{} {body}", draft.properties[name::KEYS]));
+                true
+            });
+            read.map(|_| messages).map_err(|error| error.to_string())
+        };
+
+        let text = "\u{feff}id;note\r\n007;\"Zoë;\n\"\"B\"\"\"\r\n;\r\n";
+        let wide = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        for bytes in [text.as_bytes(), &wide] {
+            assert_eq!(read(bytes).unwrap(), [r#"007 {"id":"007","note":"Zoë;\n\"B\""}"#]);
+        }
+        assert!(read(b"id,note\n").unwrap().is_empty());
+        for (bytes, reason) in [
+            (&b"id,note\n1,a\n,b\n"[..], "CSV record 2: the field `id`"),
+            (b"id,note\n1,\"a\n", "never closed"),
+            (b"id,note\n1,Zo\xeb\n", "UTF-8"),
+        ] {
+            assert!(read(bytes).unwrap_err().contains(reason), "{reason}");
+        }
+    }
 
     #[test]
     fn a_key_field_is_a_list_of_names_or_a_path() {
