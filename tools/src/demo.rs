@@ -5,6 +5,7 @@ mod shop;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs::File;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -70,6 +71,8 @@ struct Cluster {
 }
 
 const ORDERS: u32 = 5;
+/// The default ports of a nameserver, a broker and a proxy.
+const USUAL_PORTS: [u16; 3] = [9876, 10911, 8081];
 const GROUPS: [&str; 2] = ["broker-a", "broker-b"];
 /// What the producer sends to.
 const TOPIC: &str = "demo";
@@ -106,7 +109,21 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     }
 }
 
-async fn run_standalone(server: Standalone, orders_per_second: u32) -> Result<()> {
+/// Lets the shop run beside a server that has the usual ports, unless the user has chosen any port.
+fn avoid_taken_ports(server: &mut Standalone) {
+    let is_taken = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_err();
+    let ports = [&mut server.nameserver_port, &mut server.broker_port, &mut server.proxy_port];
+    let has_files = server.config.is_some() || server.proxy_config.is_some();
+    if !has_files && ports.iter().all(|it| it.is_none()) && USUAL_PORTS.into_iter().any(is_taken) {
+        for port in ports {
+            *port = Some(0);
+        }
+        server.settings.insert(0, "httpPort=off".to_owned());
+    }
+}
+
+async fn run_standalone(mut server: Standalone, orders_per_second: u32) -> Result<()> {
+    avoid_taken_ports(&mut server);
     let shutdown = process::shutdown_on_signal()?;
     let data = server.data.clone();
     let (ready, addresses) = oneshot::channel();

@@ -157,7 +157,10 @@ impl Workers {
     }
 
     /// Chooses a worker, which counts the connection until the returned future ends.
-    fn assign<F: Future<Output = ()>>(&self, connection: F) -> (&Handle, impl Future<Output = ()> + use<F>) {
+    fn assign<F: Future<Output = ()>>(
+        &self,
+        connection: F,
+    ) -> (&Handle, impl Future<Output = ()> + use<F>) {
         let (worker, counted) = self.choose();
         let connection = async move {
             connection.await;

@@ -167,6 +167,12 @@ fn parse_size(text: &str) -> Option<u64> {
     i64::try_from(digits * u128::from(factor) / divisor).ok().map(i64::unsigned_abs)
 }
 
+/// Parses years such as `7y`. They have as many leap days as such a period can have, so nothing expires early.
+fn years_ms(text: &str) -> Option<i64> {
+    let years: u16 = text.strip_suffix('y')?.parse().ok()?;
+    Some((i64::from(years) * 365 + i64::from(years.div_ceil(4))) * 86_400_000)
+}
+
 impl FromStr for RetentionTime {
     type Err = String;
 
@@ -174,7 +180,7 @@ impl FromStr for RetentionTime {
         match text {
             "default" => Ok(Self::Default),
             "unlimited" => Ok(Self::Unlimited),
-            _ => duration::parse_ms(text).filter(|ms| *ms > 0).map(Self::Limited).ok_or_else(|| {
+            _ => years_ms(text).or_else(|| duration::parse_ms(text)).filter(|ms| *ms > 0).map(Self::Limited).ok_or_else(|| {
                 format!(
                     "`{text}` is not a valid retention; use a duration above 0 such as 30m, 12h or 7d, or `unlimited`, or `default`"
                 )
@@ -283,6 +289,16 @@ mod tests {
     fn attributes(text: &str) -> Attributes {
         let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
+    #[test]
+    fn years_are_never_shorter_than_those_of_the_calendar() {
+        for (text, days) in [("1y", "366d"), ("4y", "1461d"), ("7y", "2557d")] {
+            assert_eq!(text.parse::<RetentionTime>().unwrap().to_string(), days);
+        }
+        for text in ["0y", "y", "-1y", "1.5y", "99999999y"] {
+            assert!(text.parse::<RetentionTime>().is_err(), "{text}");
+        }
     }
 
     #[test]

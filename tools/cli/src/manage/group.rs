@@ -71,7 +71,7 @@ impl Command {
         match self {
             Self::Lag { topic, .. } => topic.as_mut(),
             Self::Forget { topic, .. } => Some(topic),
-            Self::Reset(args) => Some(&mut args.topic),
+            Self::Reset(args) => args.topic.as_mut(),
             Self::List { .. }
             | Self::Show(_)
             | Self::Members(_)

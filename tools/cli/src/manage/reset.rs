@@ -1,9 +1,12 @@
 //! `ferromq group reset`, which moves a group to a time or to an offset.
 
+use std::collections::BTreeSet;
+
 use admin::Admin;
 use admin::reset::{OffsetMove, QueueMove, QueueOffset, Target};
 use admin::text::counted;
 use clap_complete::engine::ArgValueCompleter;
+use protocol::name::RETRY_PREFIX;
 use remoting::clock;
 use serde_json::json;
 
@@ -18,9 +21,9 @@ pub struct Args {
     /// Consumer group name
     #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
     group: String,
-    /// Topic whose offsets are reset
+    /// Topic whose offsets are reset; it is needed if the group has several
     #[arg(short, long, add = ArgValueCompleter::new(complete::topics))]
-    pub(super) topic: String,
+    pub(super) topic: Option<String>,
     /// New position: `start`, `end`, a time such as 2026-07-30T12:00:00, or a duration such as 10m (ten minutes ago)
     #[arg(long, value_name = "TIME", value_parser = From::parse, required_unless_present = "offset")]
     to: Option<From>,
@@ -36,9 +39,13 @@ pub struct Args {
 }
 
 pub(super) async fn run(admin: &Admin, common: &Common, args: &Args) -> Result<Output, Failure> {
-    let Args { group, topic, .. } = args;
+    let group = &args.group;
+    let topic = &match &args.topic {
+        Some(topic) => topic.clone(),
+        None => only_topic(admin, group).await?,
+    };
     let (target, position) = match args.to {
-        None => one_offset(admin, args).await?,
+        None => one_offset(admin, args, topic).await?,
         Some(From::Start) => (Target::Start, "the start".to_owned()),
         Some(From::End) => (Target::End, "the end".to_owned()),
         Some(From::At(moment)) => {
@@ -63,9 +70,20 @@ pub(super) async fn run(admin: &Admin, common: &Common, args: &Args) -> Result<O
     Ok(Output::table("broker queue offset | before", &rows))
 }
 
+/// The topic of a group that reads only one, apart from its retries.
+async fn only_topic(admin: &Admin, group: &str) -> Result<String, Failure> {
+    let topics = admin.group_lag(group, None).await?.into_iter().map(|lag| lag.topic);
+    let mut topics = BTreeSet::from_iter(topics.filter(|it| !it.starts_with(RETRY_PREFIX)));
+    let count = counted(topics.len(), "topic");
+    topics.pop_first().filter(|_| topics.is_empty()).ok_or_else(|| {
+        Failure::Wrong(format!(
+            "the group `{group}` reads {count}, so add --topic; `ferromq group lag {group}` lists them"
+        ))
+    })
+}
+
 /// The target that `--offset` selects, and its description.
-async fn one_offset(admin: &Admin, args: &Args) -> Result<(Target, String), Failure> {
-    let topic = &args.topic;
+async fn one_offset(admin: &Admin, args: &Args, topic: &str) -> Result<(Target, String), Failure> {
     let offset = args.offset.unwrap_or_default();
     let mut queues = admin.topic(topic).await?;
     queues.retain(|it| {
