@@ -197,6 +197,8 @@ pub const TABLE: &[Request] = &[
     // It says what the client will ask for; that is checked when it does.
     group(SUB, Code::CheckClientConfig, AtOnce(clients::check_config)).names(Later),
     group(OFFSETS, Code::GetConsumerListByGroup, AtOnce(clients::consumer_list)),
+    // Unlike other writes, queue locks do not wait while too many bytes are unflushed. Their
+    // records are small and rare, and a lock that is renewed late would stop an orderly consumer.
     group(SUB, Code::LockBatchMq, Committed(clients::lock))
         .slave_read()
         .names(Body(resources::locks)),

@@ -2,6 +2,23 @@
 //!
 //! A group is the brokers of one name: a master (id 0) and its replicas. A member that leaves, falls
 //! silent or loses its connection is gone from every answer at once.
+//!
+//! # Invariants
+//!
+//! - A broker is listed from its registration until it unregisters, its connection closes, or it sends no heartbeat
+//!   for longer than its announced timeout. A route never names a broker that is not listed.
+//! - Each address belongs to one broker, and each id in a group has one address. If two brokers claim an id, the
+//!   later one wins, unless its state version (the master's epoch) is lower. The reply to request 106 names a master
+//!   that is ignored for this reason.
+//! - The master defines the group's topics. Without a master, the replica with the lowest id does, if it sends
+//!   `enableActingMaster`; when that is true, its topics are read-only. With `supportActingMaster`, routes then show
+//!   it as the master.
+//! - A FerroMQ master marks the first and the last registration of its whole table. The group's other topics are then
+//!   removed.
+//! - A registration is applied completely or not at all. A single-topic registration is accepted only after a full
+//!   one.
+//! - A route is assembled from shared parts under a read lock, and encoded after the lock is dropped. A registration
+//!   is decoded before it takes the write lock, and its cost depends on what it changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

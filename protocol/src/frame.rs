@@ -1,6 +1,11 @@
 //! The frame of a command: a length word, a header in JSON or binary form, and a body.
 //!
 //! Decoding borrows the frame (escapes are undone in place); encoding appends to a buffer.
+//!
+//! A frame is `length u32 | encoding u8, header length u24 | header | body`, in big-endian byte order.
+//! The length excludes its own four bytes. Encoding 0 is a JSON header and encoding 1 a binary header;
+//! a peer may mix both on one connection. Numbers are accepted where strings are expected, because C++
+//! clients send them.
 
 use std::borrow::Cow;
 

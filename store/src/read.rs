@@ -1,6 +1,18 @@
 //! Reads messages from a queue. Cached data is returned without copying, and a read blocks on the
 //! disk only if the caller allows it. Callers get the messages of a batch that is stored as one
 //! record, unless they ask for the batch.
+//!
+//! Data that was appended since the start, within the last `hot_bytes_max` of the log, is returned as slices of a
+//! read-only mapping. So are earlier records if they lie close together and one `mincore` call shows that all
+//! their pages are in memory. A slice keeps its file mapped, even after retention deletes it.
+//!
+//! Other records are read from the page cache with system calls, and the read returns `Status::Cold` if it would
+//! have to wait for the disk. The caller then repeats it with `Access::Blocking` on a thread that may block,
+//! which requests all scattered records at once.
+//!
+//! No read returns a damaged body, except to the filter `EvenDamaged`. A read of a queue ends before the record,
+//! and a read that begins there fails until the record is repaired or skipped (`Repairs`). In the topics that the
+//! broker itself consumes, it is dropped and reported.
 
 pub(crate) mod cache;
 mod damage;

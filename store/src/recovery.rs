@@ -1,4 +1,22 @@
 //! Recovery at startup: finds the end of the log, truncates torn writes, and rebuilds derived data.
+//!
+//! # Invariants
+//!
+//! - A start truncates the log after the last complete message or group. It checks size, magic, position and body
+//!   checksum. Topic and properties have no checksum, so it checks that they do not end in a zero.
+//! - The truncated bytes are saved unchanged, their place is logged, and they are erased from the log so that they
+//!   cannot reappear. If they cannot be saved, they are not erased and the store does not open.
+//! - A start never truncates before the position that the state file covers, which was durable. If the log ends before
+//!   that position, the store does not open.
+//! - Damage does not end the log if its file was completely flushed and a later log file begins with a complete
+//!   message. The store skips to the next record whose position field is correct, and logs this.
+//! - A message with only a damaged body keeps its offset. In a full rebuild this also holds in the last file, if a
+//!   complete message follows.
+//! - Derived data equals the log. If any of it is missing or does not match, all of it is rebuilt. The one exception is
+//!   the next offset of a queue whose last messages are expired or damaged: it comes from the readable part of the
+//!   state file.
+//! - A topic deletion is a record in the log, so old messages do not reappear and the topic restarts at offset 0. A
+//!   stock broker writes no such record: there, a message with offset 0 in a non-empty queue marks the deletion.
 
 pub(crate) mod abort;
 mod checkpoint;

@@ -1,4 +1,9 @@
 //! Retention: selects the log files to delete, and removes their entries from the queues and the key index.
+//!
+//! - A log file under a `Hold` is not deleted, however old it is or however full the disk. `Store::is_wanted` shows
+//!   whether a hold blocks a deletion. The log is flushed before a file is deleted.
+//! - A message that its topic must keep (`tier::Owner::reserved_ms`) is durable in a kept file or in the object store
+//!   before its log file is deleted. If there is no room for that, the log file stays.
 
 pub(crate) mod disk_monitor;
 pub(crate) mod hold;

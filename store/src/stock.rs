@@ -1,4 +1,12 @@
 //! The small files a stock broker keeps in the root of its store: `lock` and `checkpoint`.
+//!
+//! The directory of a stock broker opens without conversion, and the queues are built from its log. A queue whose
+//! messages have all expired takes its next offset from the stock consume queues, which are moved aside once that
+//! offset is saved.
+//!
+//! `Store::close_for_stock` prepares the move back; a plain `close` does not. It writes a checkpoint and the stock
+//! consume queues byte for byte, including batch consume queues, which have one unit per record. A stock broker cannot
+//! read a Kafka batch, so `Store::copy_opened` writes a store without any.
 
 pub(crate) mod batches;
 pub mod dledger;

@@ -135,7 +135,8 @@ pub struct Note {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     Done,
-    /// See [`Request::repeats_after`].
+    /// A group keeps no waiting requests, so the sender repeats this one; see
+    /// [`Request::repeats_after`]. Each repetition counts as a heartbeat.
     Waiting {
         member: String,
         generation: i32,
@@ -160,7 +161,8 @@ pub enum Reply {
         digest: u64,
     },
     Beat(Beat),
-    /// The proxy must look up these topics, and repeat the heartbeat or the join with them.
+    /// A group knows no topics. The proxy must look these up, and repeat the heartbeat or the join
+    /// with them.
     Lookup(Lookup),
 }
 

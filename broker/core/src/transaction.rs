@@ -3,6 +3,11 @@
 //! Three kinds of records are all there is, in the topics where a stock broker looks for them: the half
 //! message, the end that names its offset, and the message itself when it was committed. An end and what
 //! it leads to are one group in the log. What is in memory, the [`ledger`], is read from those records.
+//!
+//! Each check rewrites the half message with `TRANSACTION_CHECK_TIMES` increased and ends the old copy, so neither
+//! queue has to be read from far back. The offset of the first copy, `TRAN_PREPARED_QUEUE_OFFSET`, identifies the
+//! transaction, and an end may name any copy. Stock brokers use the same records and the same consumer group, so each
+//! can continue the other's transactions.
 
 pub mod check;
 pub mod discarded;

@@ -456,8 +456,11 @@ impl Agreement {
     }
 
     /// Makes members of controllers that the configuration names and the log does not know: new ones, and
-    /// those whose directory is. Such a one takes the place of the member of its name. `refused` holds those that were
-    /// reported because they have a log of their own.
+    /// those whose directory is new. `refused` holds those that were reported because they have a log of their own.
+    ///
+    /// Each directory has its own member number. A controller that has lost its directory has also lost its votes and
+    /// its log, so it joins as a new member and replaces the member of its name. For the same reason, the first start
+    /// of several controllers needs all of them.
     async fn take_in(&self, refused: &mut BTreeSet<NodeId>) {
         let known = self.raft.metrics().borrow_watched().membership_config.clone();
         let voters: BTreeSet<NodeId> = known.voter_ids().collect();

@@ -1,5 +1,14 @@
 //! The task of one connection: reads, decodes every complete frame, handles it, and writes all
 //! responses at once.
+//!
+//! A response that has to wait for the disk, a message or another process is a future that the same task
+//! polls; no task is spawned for a request. Either side may send requests: a broker calls its consumers over
+//! the connections that they opened.
+//!
+//! A large frame from a client is read only with a reservation of the budget, and its buffer becomes resident
+//! only as its bytes arrive. A connection is not read while it has `LATER_MAX` pending responses, or their
+//! requests hold `HELD_BYTES_MAX` bytes. While its write is blocked, it handles no requests and polls no
+//! pending responses, and its buffers count as unread.
 
 mod intake;
 

@@ -1,4 +1,7 @@
 //! Inspects the first bytes of a connection to detect the client's address, TLS and the protocol.
+//!
+//! A plain remoting connection keeps these bytes as the start of its input, so the detection needs no extra
+//! read.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -4,6 +4,11 @@
 //! indexed by one term, and evaluated in full only if the index selects it. The time for an event
 //! therefore grows with the number of rules that nearly match, not with the number of all rules.
 //! Adding or removing a rule updates a few small tables and never rebuilds the index.
+//!
+//! The index has the most selective term, together with the hash of a second required value. An
+//! event is scanned once, only along the paths that some rule uses. The scan numbers array
+//! elements, so that values from different elements are not combined. Only arrays inside arrays,
+//! `exists: false` inside arrays and `$not` need the whole event.
 
 mod index;
 mod paths;

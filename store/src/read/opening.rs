@@ -2,6 +2,13 @@
 //!
 //! A read of stored records lets each batch pass the filter, and counts all its offsets against the limits. If fewer
 //! messages pass than the limits allow, further stored records are read.
+//!
+//! - A filter gets the stored record instead if `Filter::takes_whole` says so, unless a purge has cut the batch.
+//! - A Kafka batch has no tag hash, so a tag filter opens each one. It judges a batch of RocketMQ by the tag of its
+//!   record first.
+//! - A read with `Access::Cached` ends before a large batch that is not in the cache, or returns `Status::Cold`.
+//! - A read that has opened 4 MiB ends before the next batch, even if it has found no message.
+//! - A batch that has an intact checksum but cannot be opened counts as a damaged record that no replica can repair.
 
 use std::io;
 use std::ops::Range;

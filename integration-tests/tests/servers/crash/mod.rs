@@ -2,6 +2,24 @@
 //! nothing it promised is lost, nothing goes back.
 //!
 //! `CRASH_ROUNDS=200` runs the full proof, `CRASH_SEED=n` repeats the choices of a run.
+//!
+//! A round starts the server, checks every promise of all rounds before, loads it from eight
+//! connections, and ends it after a random number of answers: mostly with `kill -9`, now and then
+//! with SIGTERM, sometimes while it is still starting. Before some starts everything that is derived
+//! is thrown away. Segments are 1 MiB, so that a long run rolls through hundreds.
+//!
+//! - Four senders: an answered message stays at that offset and position, with these bytes.
+//! - Two committers: a group's offset is never lower than one that was answered or returned by a
+//!   query.
+//! - One reader: a message that was seen is seen again at the same offset.
+//! - One maker: a topic or group exists, or is gone, as it was answered.
+//! - One transactor: a committed message is there once, a rolled-back one never, and every
+//!   transaction ends.
+//!
+//! The check reads every queue from end to end: it begins at 0, has no gap and no message twice,
+//! keeps each sender's order, and holds every promised message. Delayed messages arrive once and
+//! never early. Keys and ids find their messages, and a new message lands right behind the last one.
+//! A seed repeats what was sent, but not the exact moment of the kill.
 
 mod check;
 mod history;

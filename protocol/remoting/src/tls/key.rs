@@ -1,4 +1,6 @@
 //! Reads private keys from PEM, including password-encrypted PKCS #8 keys.
+//!
+//! Keys that are encrypted with `PBE-SHA1-RC4-128` are accepted because RocketMQ's guide creates them.
 
 use std::num::NonZeroU32;
 

@@ -1,4 +1,8 @@
 //! Sends the registry's metrics periodically, with the retry rules of the OTLP specification.
+//!
+//! Metrics do not pass through `opentelemetry_sdk`. The roles keep their own histograms, and the SDK can
+//! neither observe a histogram nor accept finished data points. This module therefore sends the messages of
+//! `opentelemetry-proto` itself.
 
 use std::error::Error;
 use std::io::Write as _;

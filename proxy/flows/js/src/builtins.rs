@@ -2,6 +2,10 @@
 //!
 //! QuickJS checks for an interrupt once in 10,000 calls and jumps, and most built-in functions never check.
 //! A guard refuses a call that would take seconds, and counts the work of all others toward the time limit.
+//!
+//! The time limit is checked in three places: in QuickJS's interrupt handler, in the allocator, and in the
+//! guards. After an upgrade of QuickJS, look in `quickjs.c` for new loops over `js_get_length64` that lack
+//! `js_poll_interrupts`.
 
 use crate::engine::{Call, Engine, Native, Slot, Type, Value};
 use crate::error::Thrown;

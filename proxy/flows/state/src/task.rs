@@ -1,4 +1,9 @@
 //! One stateful step in one task: accepts events, processes what is due, and saves and restores the state.
+//!
+//! The first entries of the state are the agenda: timers and waiting events, sorted by the watermark at which they are
+//! due. A step whose result depends on the order of events puts each event into the agenda, so it sees events and
+//! timers in one order, however its inputs were interleaved. Tumbling and sliding windows without `emit` add an event
+//! immediately, because their aggregates are the same in any order.
 
 use crate::codec::{self, Reader, Writer};
 use crate::context::{Context, Origin, Output};
