@@ -89,7 +89,9 @@ impl Parcel {
 
     /// The event. It does not stay decoded.
     pub(crate) fn peek(&self) -> Cow<'_, Event> {
-        self.event.get().map_or_else(|| Cow::Owned(self.decompress()), |event| Cow::Borrowed(event))
+        self.event
+            .get()
+            .map_or_else(|| Cow::Owned(self.decompress()), |event| Cow::Borrowed(&**event))
     }
 
     fn decompress(&self) -> Event {
