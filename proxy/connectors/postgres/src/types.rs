@@ -28,6 +28,10 @@ pub(crate) enum Scalar {
     Text,
 }
 
+/// The row `y` of the type `chain.oid`. For a plain join, the server reads all types, and it has two for each table.
+pub(crate) const TYPE_OF_CHAIN: &str =
+    "LATERAL (SELECT * FROM pg_catalog.pg_type own WHERE own.oid = chain.oid OFFSET 0) y";
+
 /// A lateral subquery named `base` for the type with this OID. [`Type::read`] reads its columns `oid` and `arrays`. Its
 /// column `schema` is the quoted schema of the type, which also has the type's operators.
 pub(crate) fn base_of(oid: &str) -> String {
@@ -38,10 +42,10 @@ pub(crate) fn base_of(oid: &str) -> String {
              UNION ALL
              SELECT CASE y.typtype WHEN 'd' THEN y.typbasetype ELSE y.typelem END, depth + 1,
                     arrays + (y.typtype <> 'd')::int
-             FROM chain JOIN pg_catalog.pg_type y USING (oid)
+             FROM chain, {TYPE_OF_CHAIN}
              WHERE y.typtype = 'd' OR (y.typinput = 'pg_catalog.array_in'::regproc AND y.typdelim = ','))
-           SELECT oid, arrays, y.typnamespace::regnamespace::text AS schema
-           FROM chain LEFT JOIN pg_catalog.pg_type y USING (oid) ORDER BY depth DESC LIMIT 1) base"
+           SELECT chain.oid, arrays, y.typnamespace::regnamespace::text AS schema
+           FROM chain LEFT JOIN {TYPE_OF_CHAIN} ON true ORDER BY depth DESC LIMIT 1) base"
     )
 }
 

@@ -6,7 +6,7 @@ use connector::{ColumnShape, Shape};
 use super::values::Conversion;
 use crate::client::{Client, Error, Record, Result};
 use crate::sql::{identifier, literal};
-use crate::types::{Scalar, Type, base_of};
+use crate::types::{Scalar, TYPE_OF_CHAIN, Type, base_of};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct TableName {
@@ -276,7 +276,7 @@ fn description(name: &TableName) -> String {
              CASE atttypid WHEN 790 THEN format('numeric(%s,%s)', 19, scale(0::money::numeric)) END,
              (WITH RECURSIVE chain(oid, modifier, depth) AS (
                 SELECT atttypid, atttypmod, 0 UNION ALL
-                SELECT typbasetype, typtypmod, depth + 1 FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd')
+                SELECT typbasetype, typtypmod, depth + 1 FROM chain, {TYPE_OF_CHAIN} WHERE typtype = 'd')
               SELECT format_type(oid, modifier) FROM chain ORDER BY depth DESC LIMIT 1)),
            format_type(atttypid, NULL), NOT attnotnull,
            coalesce((SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
