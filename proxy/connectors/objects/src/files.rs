@@ -23,6 +23,8 @@ use crate::layout::Layout;
 /// The number of files that one attempt writes. A batch with more is halved, so that an attempt can end in time.
 pub(crate) const FILES_MAX: usize = 256;
 
+const RESERVED_BYTES_MAX: usize = 256 << 20;
+
 /// The events of a part of a batch, after the target's edits, each with the time at which it was stored. They are
 /// copies, so that another thread can encode them.
 pub(crate) type Part = Vec<(Result<Event, SinkError>, Timestamp)>;
@@ -32,8 +34,9 @@ pub(crate) struct Files {
     encoder: Arc<Encoder>,
     folders: BTreeMap<String, Folder>,
     failures: Vec<(usize, SinkError)>,
-    /// The number of events in the earlier parts.
+    /// The number of events in the earlier parts, and in the batch.
     events: usize,
+    batch_events: usize,
     /// The range of an exactly-once batch, in the form that names its files.
     range: Option<String>,
     /// Identifies the deliveries of any other batch.
@@ -127,6 +130,7 @@ impl Files {
             folders: BTreeMap::new(),
             failures: Vec::new(),
             events: 0,
+            batch_events: batch.count(),
             range,
             deliveries,
         }
@@ -134,6 +138,7 @@ impl Files {
 
     /// Adds the next events of the batch.
     pub(crate) fn with(mut self, part: Part) -> Result<Self, SinkError> {
+        let is_first = self.events == 0;
         let encoder = &*self.encoder;
         for (event, stored) in part {
             let index = self.events;
@@ -168,7 +173,24 @@ impl Files {
                 return Err(SinkError::refused(format!("a batch has over {FILES_MAX} folders")));
             }
         }
+        if is_first && self.events < self.batch_events {
+            self.reserve();
+        }
         Ok(self)
+    }
+
+    /// Makes room for the rest of the batch, because a file that grows is in memory twice while it is copied. Room that
+    /// stays unused costs only addresses.
+    fn reserve(&mut self) {
+        let mut files =
+            Vec::from_iter(self.folders.values_mut().filter_map(|it| match &mut it.file {
+                Unfinished::Lines(lines) => Some(lines),
+                Unfinished::Parquet(_) => None,
+            }));
+        let bytes: usize = files.iter().map(|lines| lines.len()).sum();
+        let parts = self.batch_events.div_ceil(self.events.max(1)) * 9 / 8;
+        let parts = parts.min(RESERVED_BYTES_MAX / bytes.max(1));
+        files.iter_mut().for_each(|lines| lines.reserve_exact(lines.len() * parts));
     }
 
     pub(crate) fn finish(mut self) -> Result<Encoded, SinkError> {
