@@ -43,7 +43,12 @@ pub(crate) struct Header {
 impl Message {
     /// `record` has the decompressed body. `share` makes an owned value of a part of it or of `stored_body`.
     pub fn new(record: &Record<'_>, stored_body: &[u8], share: impl Fn(&[u8]) -> Bytes) -> Self {
-        let value = records::Body::of(record.properties, stored_body).value;
+        let (value, time_ms) = match properties::contains(record.properties, kafka::PROPERTY) {
+            true => {
+                (records::Body::of(record.properties, stored_body).value, records::time_ms(record))
+            }
+            false => (stored_body, record.born_timestamp),
+        };
         let has_trailer = value.len() < stored_body.len();
         let body = match value {
             _ if !has_trailer => share(record.body),
@@ -55,7 +60,7 @@ impl Message {
             properties: share(record.properties),
             body,
             with_trailer: has_trailer.then(|| share(stored_body)),
-            time_ms: records::time_ms(record),
+            time_ms,
             stored_at: (record.store_host, record.physical_offset),
         }
     }

@@ -14,6 +14,9 @@ use sql::{Content, Delivery, Error, Message, Meter, Order, Row, Rows, Scan, Tabl
 
 use crate::requests::unavailable;
 
+/// A query offers its core after records of this size.
+const PACE_BYTES: usize = 4096;
+
 /// A stored record with its queue.
 #[derive(Debug)]
 pub(crate) struct Stored {
@@ -42,13 +45,19 @@ pub(crate) struct DecodedRows<R> {
     readable: Option<Readable>,
     /// The remaining rows of the current record. The last one is next.
     rows: Vec<Row>,
+    /// The size of the records since the thread has last offered its core.
+    unpaced_bytes: usize,
 }
 
 impl<R: Records> Rows for DecodedRows<R> {
     fn next(&mut self) -> Result<Option<Row>, Error> {
         while self.rows.is_empty() {
             self.meter.check()?;
-            machine::give_way();
+            // Reading the clock for each small record would cost as much as decoding it.
+            if self.unpaced_bytes >= PACE_BYTES {
+                self.unpaced_bytes = 0;
+                machine::give_way();
+            }
             let Some(stored) = self.records.next()? else { return Ok(None) };
             self.decode(&stored)?;
         }
@@ -70,6 +79,7 @@ impl<R: Records + 'static> DecodedRows<R> {
             meter: meter.clone(),
             readable,
             rows: Vec::new(),
+            unpaced_bytes: 0,
         })
     }
 }
@@ -114,6 +124,7 @@ impl<R> DecodedRows<R> {
             self.rows.reverse();
         }
         let expansion = plain_bytes.saturating_sub(stored.record.bytes().len()) as u64;
+        self.unpaced_bytes += stored.record.bytes().len().max(plain_bytes);
         if expansion + unreadable > 0 {
             self.meter.count(|totals| {
                 totals.bytes += expansion;
