@@ -32,6 +32,8 @@ use crate::replica::second_master;
 
 /// Changes within this time go out together.
 const GATHER: Duration = Duration::from_millis(2);
+/// The limit of the pause after a slow registration.
+const GATHER_MAX: Duration = Duration::from_millis(100);
 /// How long a start waits for its first registration.
 const FIRST_ATTEMPT_MAX: Duration = Duration::from_secs(10);
 /// How long a nameserver has to take our leave when the process ends.
@@ -155,6 +157,7 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
     let mut was_reached = None;
     loop {
         changes.mark_unchanged();
+        let begun = clock::instant();
         let mut connection = None;
         let telling = async {
             connection = Some(broker.pool.peer(&address).await?);
@@ -167,6 +170,8 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
             outcome = telling => outcome,
             () = broker.shutdown.cancelled() => break,
         };
+        // Each deletion needs the whole table. A series of them must not keep both servers busy with registrations.
+        let rested_at = clock::instant() + begun.elapsed().min(GATHER_MAX);
         let reached = outcome.is_ok();
         match outcome {
             Ok(()) if !known => info!(nameserver = address, "registered"),
@@ -194,7 +199,7 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
             () = closed(connection), if reached => registered = Registered::default(),
             _ = changes.changed(), if reached => {
                 heartbeat_at = Some(due_at);
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep_until(rested_at.max(clock::instant() + GATHER).into()).await;
             }
             () = broker.shutdown.cancelled() => break,
         }

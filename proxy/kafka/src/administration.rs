@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use auth::{Action, Kind, Operation};
-use kafka_core::context::{ByTopic, Decode, by_topic, concurrently};
+use kafka_core::context::{ByTopic, CONCURRENT_MAX, Decode, by_topic, concurrently_up_to};
 use kafka_core::error::{Refusal, message, text};
 use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
@@ -32,6 +32,17 @@ use crate::settings::Settings;
 use crate::settings::brokers::Brokers;
 use crate::topic_changes::{Definition, Loads};
 use crate::{list_offsets, topic_changes};
+
+/// The topics of one request that FerroMQ's brokers create or delete at the same time. It is well below the number
+/// of requests that can wait for one connection.
+const CHANGES_MAX: usize = 256;
+
+/// Concurrent changes share their flushes and registrations. RocketMQ writes its whole table of topics for each
+/// change instead, so more of them would time out.
+fn changes_max(brokers: &Result<Brokers, Refusal>) -> usize {
+    let has_only_own = |brokers: &Brokers| brokers.groups.iter().all(|it| it.replicas.is_some());
+    if brokers.as_ref().is_ok_and(has_only_own) { CHANGES_MAX } else { CONCURRENT_MAX }
+}
 
 pub(crate) struct CreateTopics {
     topics: Vec<Definition>,
@@ -111,7 +122,8 @@ pub(crate) async fn create_topics(
         }
         result
     };
-    CreateTopicsResponse::default().with_topics(concurrently(topics, create).await)
+    let results = concurrently_up_to(changes_max(brokers), topics, create).await;
+    CreateTopicsResponse::default().with_topics(results)
 }
 
 /// The name of each topic, or else its id.
@@ -160,7 +172,13 @@ pub(crate) async fn delete_topics(
             .with_error_code(context.code(&deleted))
             .with_error_message(message(&deleted))
     };
-    DeleteTopicsResponse::default().with_responses(concurrently(request.0, delete).await)
+
+    let limit = match request.0.len() {
+        ..=CONCURRENT_MAX => CONCURRENT_MAX,
+        _ => changes_max(&Box::pin(Brokers::read(&context.server)).await),
+    };
+    let results = concurrently_up_to(limit, request.0, delete).await;
+    DeleteTopicsResponse::default().with_responses(results)
 }
 
 /// As in Kafka, a denial of `Describe` also protects a topic from its deletion.

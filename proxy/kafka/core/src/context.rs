@@ -24,7 +24,7 @@ use crate::session::Session;
 use crate::topics::{Topic, names};
 
 /// The number of topics or partitions of one request that are served at the same time.
-const CONCURRENT_MAX: usize = 64;
+pub const CONCURRENT_MAX: usize = 64;
 
 /// The body of a request. The decoders of `kafka-protocol` are not used, because they trust the
 /// lengths of arrays.
@@ -174,6 +174,15 @@ impl Context {
 /// Serves the items of a request concurrently, and returns the results in their order.
 pub fn concurrently<'a, T, F: Future<Output: Send> + Send + 'a>(
     items: impl IntoIterator<Item = T, IntoIter: Send + 'a>,
+    serve: impl FnMut(T) -> F + Send + 'a,
+) -> BoxFuture<'a, Vec<F::Output>> {
+    concurrently_up_to(CONCURRENT_MAX, items, serve)
+}
+
+/// Like [`concurrently`], with another limit.
+pub fn concurrently_up_to<'a, T, F: Future<Output: Send> + Send + 'a>(
+    limit: usize,
+    items: impl IntoIterator<Item = T, IntoIter: Send + 'a>,
     mut serve: impl FnMut(T) -> F + Send + 'a,
 ) -> BoxFuture<'a, Vec<F::Output>> {
     let mut futures = items.into_iter().map(move |item| Box::pin(serve(item)));
@@ -185,8 +194,8 @@ pub fn concurrently<'a, T, F: Future<Output: Send> + Send + 'a>(
                 Poll::Ready(output) => outputs.push(output),
                 Poll::Pending if futures.size_hint().1 == Some(0) => outputs.push(future.await),
                 Poll::Pending => {
-                    let mut rest = stream::iter(std::iter::once(future).chain(futures))
-                        .buffered(CONCURRENT_MAX);
+                    let mut rest =
+                        stream::iter(std::iter::once(future).chain(futures)).buffered(limit);
                     while let Some(output) = rest.next().await {
                         outputs.push(output);
                     }
