@@ -10,6 +10,7 @@ from servers import INSTALLED, Cost, FerroMQ, PathError, run
 DUCKDB = """
 import duckdb, json, sys, time
 connection = duckdb.connect(config={"threads": 1})
+connection.execute("SET enable_progress_bar = false")
 before = time.monotonic(), time.process_time()
 rows = connection.execute(sys.argv[1]).fetchall()
 print(json.dumps([rows, time.monotonic() - before[0], time.process_time() - before[1]]))

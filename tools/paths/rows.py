@@ -91,11 +91,12 @@ def write_files(kind: str, server: FerroMQ, count: int) -> Costs:
 
 def idle_mirror(server: FerroMQ, count: int) -> Costs:
     def idle() -> Cost:
-        time.sleep(IDLE_SECONDS)
+        time.sleep(IDLE_SECONDS / 3)
         with server.measure() as cost:
             time.sleep(IDLE_SECONDS)
         return cost
 
+    without_mirror = idle()
     with servers.ferromq(server.program, server.folder / "source") as source:
         topics = [{"name": f"orders-{number}"} for number in range(count)]
         apply(source, topics=topics)
@@ -103,7 +104,7 @@ def idle_mirror(server: FerroMQ, count: int) -> Costs:
         mirror = {"name": "standby", "from": origin, "to": {"site": "b"}, "topics": ["orders-*"]}
         apply(server, mirrors=[mirror])
         wait("the topics", lambda: server.run("topic", "list").count("orders-") >= count)
-        return idle(), None
+        return idle(), without_mirror
 
 
 ROWS = [
@@ -117,5 +118,5 @@ ROWS = [
     Row("kafka-delete-topics", 2000, "Kafka", partial(change_topics, "delete")),
     Row("files-jsonl", 100_000, "", partial(write_files, "jsonl")),
     Row("files-parquet", 100_000, "", partial(write_files, "parquet")),
-    Row("idle-mirror", 500, "", idle_mirror),
+    Row("idle-mirror", 500, "no mirror", idle_mirror),
 ]

@@ -12,7 +12,7 @@ use tracing::warn;
 use worker::Queue;
 
 use crate::context::{Context, Link};
-use crate::table::{Row, Table};
+use crate::table::{Row, Rows, Table};
 
 /// A change competes with the task of the queue, which writes as fast as it can while it has a backlog.
 const ATTEMPTS_MAX: usize = 200;
@@ -86,7 +86,8 @@ impl Slot {
 /// The checkpoints by source queue, and the rows from which they were decoded.
 #[derive(Debug, Default)]
 pub(crate) struct Decoded {
-    rows: Vec<(String, Row)>,
+    /// The rows of each table.
+    rows: Vec<Rows>,
     checkpoints: Arc<HashMap<Queue, Checkpoint>>,
 }
 
@@ -103,13 +104,14 @@ pub(crate) async fn read_all(context: &Context) -> worker::Result<Arc<HashMap<Qu
             tables.push(table);
         }
     }
-    let scans: Vec<_> = tables.iter().map(|table| table.scan(checkpoint::KEY_PREFIX)).collect();
-    let rows = Vec::from_iter(try_join_all(scans).await?.into_iter().flatten());
+    let scans: Vec<_> =
+        tables.iter().map(|table| table.scan_shared(checkpoint::KEY_PREFIX)).collect();
+    let rows = try_join_all(scans).await?;
 
     // Several tasks ask every few seconds, also while the mirror is idle.
     let mut decoded = context.checkpoints.lock();
-    if decoded.rows != rows {
-        *decoded = Decoded { checkpoints: Arc::new(decode(&rows)?), rows };
+    if !decoded.rows.iter().map(Arc::as_ptr).eq(rows.iter().map(Arc::as_ptr)) {
+        *decoded = Decoded { checkpoints: Arc::new(decode(&rows.concat())?), rows };
     }
     Ok(decoded.checkpoints.clone())
 }

@@ -164,16 +164,16 @@ pub(crate) async fn named(context: &Context, names: &[String]) -> worker::Result
 
 /// Reads the stored maps into the context. It never asks the source.
 pub(crate) async fn load(context: &Context) -> worker::Result<()> {
-    let rows = context.home.scan(KEY_PREFIX).await?;
+    let rows = context.home.scan_shared(KEY_PREFIX).await?;
     let known = context.topics();
     let mut changed = Topics::new();
-    for (key, row) in rows {
+    for (key, row) in &*rows {
         let name = &key[KEY_PREFIX.len()..];
         let is_known = known.get(name).is_some_and(|topic| topic.stored == row.value);
         if !is_known && map::is_copied(context.definition(), name) {
             let map = decode(name, &row.value)?;
             let (links, mut removed) = links(&map);
-            let stored = row.value;
+            let stored = row.value.clone();
             let is_retired =
                 |it: &mut Link| map.is_retired(&(it.source.broker.clone(), it.source.id));
             let retired = removed.extract_if(.., is_retired).collect();

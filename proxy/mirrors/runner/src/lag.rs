@@ -43,6 +43,12 @@ impl Positions {
         Ok(Self { topics: context.topics(), checkpoints: checkpoints::read_all(context).await? })
     }
 
+    /// True only if neither the maps nor the checkpoints have changed between the two moments.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.topics, &other.topics)
+            && Arc::ptr_eq(&self.checkpoints, &other.checkpoints)
+    }
+
     pub(crate) fn links(&self) -> impl Iterator<Item = &Link> {
         self.topics.values().flat_map(|topic| &topic.links)
     }

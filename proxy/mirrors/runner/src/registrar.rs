@@ -28,14 +28,16 @@ const END_PAUSE: Duration = Duration::from_secs(10);
 /// Runs until it is dropped.
 pub(crate) async fn run(context: &Arc<Context>) {
     let mut sent = HashMap::new();
+    let mut listing = Listing::default();
     let mut round = 0;
     loop {
         round = (round + 1) % ROUNDS_PER_REFRESH;
         if round == 0 {
             sent.clear();
+            listing = Listing::default();
         }
         // The other tasks report a cluster that does not answer.
-        let all = Box::pin(all_positions(context)).await.unwrap_or_default();
+        let all = Box::pin(listing.positions(context)).await.unwrap_or_default();
         let updates: Vec<_> = all
             .into_iter()
             .map(|(broker, positions)| {
@@ -53,9 +55,10 @@ pub(crate) async fn run(context: &Arc<Context>) {
 pub(crate) async fn end(context: Arc<Context>) {
     let mut told = BTreeSet::new();
     loop {
-        let all = all_positions(&context).await.unwrap_or_default();
+        let all = Listing::default().positions(&context).await.unwrap_or_default();
         let mut is_complete = !all.is_empty();
         for (broker, positions) in all {
+            let positions = Arc::unwrap_or_clone(positions);
             let change = Registration { positions, ..registration::description(&context) };
             if !told.contains(&broker) {
                 match registration::exchange(&context.source, &broker, change).await {
@@ -71,34 +74,58 @@ pub(crate) async fn end(context: Arc<Context>) {
     }
 }
 
-/// The positions of the queues that have begun, by the source broker that has them now. Each broker has an entry.
-async fn all_positions(
-    context: &Arc<Context>,
-) -> worker::Result<BTreeMap<String, ByQueue<Position>>> {
-    let source = &context.source;
-    let known = Positions::read(context).await?;
-    let brokers =
-        Box::pin(registration::brokers(context)).await.map_err(|it| source.describe(&it))?;
-    let mut all: BTreeMap<String, ByQueue<Position>> =
-        brokers.into_iter().map(|it| (it, ByQueue::new())).collect();
-    for link in known.links() {
-        let topics = all.entry(source.current_broker(&link.source)).or_default();
-        if let Some(it) = known.checkpoint(link) {
-            let position =
-                Position { next: it.next, stored_ms: it.last.map_or(0, |it| it.stored_ms) };
-            topics.entry(link.source.topic.clone()).or_default().insert(link.source.id, position);
+type OfBroker = Arc<ByQueue<Position>>;
+
+/// The last list of positions, and the checkpoints from which it was made.
+#[derive(Default)]
+struct Listing {
+    known: Positions,
+    by_broker: BTreeMap<String, OfBroker>,
+}
+
+impl Listing {
+    /// The positions of the queues that have begun, by the source broker that has them now. Each broker has an entry.
+    async fn positions(
+        &mut self,
+        context: &Arc<Context>,
+    ) -> worker::Result<BTreeMap<String, OfBroker>> {
+        let source = &context.source;
+        let known = Positions::read(context).await?;
+        let brokers =
+            Box::pin(registration::brokers(context)).await.map_err(|it| source.describe(&it))?;
+
+        // The queue of a static topic can move to another broker without a change of its checkpoint.
+        if !known.is_same(&self.known) || known.topics.values().any(|topic| topic.is_static) {
+            let mut all = BTreeMap::<String, ByQueue<Position>>::new();
+            for link in known.links() {
+                let topics = all.entry(source.current_broker(&link.source)).or_default();
+                if let Some(it) = known.checkpoint(link) {
+                    let position =
+                        Position { next: it.next, stored_ms: it.last.map_or(0, |it| it.stored_ms) };
+                    topics
+                        .entry(link.source.topic.clone())
+                        .or_default()
+                        .insert(link.source.id, position);
+                }
+            }
+            let by_broker = all.into_iter().map(|(broker, it)| (broker, Arc::new(it))).collect();
+            *self = Self { known, by_broker };
         }
+
+        let empty = brokers.into_iter().map(|broker| (broker, OfBroker::default()));
+        let mut all = BTreeMap::from_iter(empty);
+        all.extend(self.by_broker.clone());
+        Ok(all)
     }
-    Ok(all)
 }
 
 /// Sends the positions that differ from `before`. Returns the positions that the broker has afterwards.
 async fn update(
     context: &Arc<Context>,
     broker: String,
-    positions: ByQueue<Position>,
-    before: Option<ByQueue<Position>>,
-) -> Option<(String, ByQueue<Position>)> {
+    positions: OfBroker,
+    before: Option<OfBroker>,
+) -> Option<(String, OfBroker)> {
     let mut change = match before {
         Some(_) => registration::unchanged(context),
         None => registration::description(context),
@@ -106,8 +133,9 @@ async fn update(
     let is_new = |it: &(&String, &BTreeMap<i32, Position>)| {
         before.as_ref().and_then(|before| before.get(it.0)) != Some(it.1)
     };
-    change.positions =
-        positions.iter().filter(is_new).map(|it| (it.0.clone(), it.1.clone())).collect();
+    let is_same = before.as_ref().is_some_and(|before| Arc::ptr_eq(before, &positions));
+    let new = positions.iter().take_while(|_| !is_same).filter(is_new);
+    change.positions = new.map(|it| (it.0.clone(), it.1.clone())).collect();
     let outcome = registration::exchange(&context.source, &broker, change).await;
     let key = format!("{TASK}/{broker}");
     registration::report(context, &key, outcome.as_ref().err());
@@ -144,7 +172,8 @@ async fn release(context: &Arc<Context>, broker: &str) -> worker::Result<()> {
         }
     }
     reach(context, &goals).await?;
-    let positions = all_positions(context).await?.remove(broker).unwrap_or_default();
+    let positions = Listing::default().positions(context).await?.remove(broker).unwrap_or_default();
+    let positions = Arc::unwrap_or_clone(positions);
     let change = Registration { positions, ..registration::unchanged(context) };
     let answer = registration::send(source, broker, change, true).await;
     let answer = answer.map_err(|it| source.describe(&it))?.unwrap_or_default();

@@ -12,7 +12,7 @@ use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use mirror::names;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::header::pull::PullMessage;
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
@@ -42,7 +42,11 @@ pub(crate) struct Table {
     /// The progress of the copy. The lock lets concurrent scans read each message once.
     cursor: tokio::sync::Mutex<Cursor>,
     copy: Mutex<BTreeMap<String, Row>>,
+    /// The results of scans by their prefixes, until the copy changes.
+    scans: Mutex<BTreeMap<&'static str, Rows>>,
 }
+
+pub(crate) type Rows = Arc<[(String, Row)]>;
 
 #[derive(Debug, Default)]
 struct Cursor {
@@ -72,9 +76,9 @@ impl Cursor {
 
 impl Table {
     pub(crate) fn new(site: Arc<Site>, broker: &str, topic: String) -> Self {
-        let (cursor, copy) = Default::default();
+        let (cursor, copy, scans) = Default::default();
         let stored = CheckpointTable { broker: broker.to_owned(), topic, queues: QUEUES as i32 };
-        Self { site, stored, cursor, copy }
+        Self { site, stored, cursor, copy, scans }
     }
 
     /// Creates the topic unless it exists. Call it before an append that does not go through this type.
@@ -114,19 +118,45 @@ impl Table {
 
     /// Returns the keys that begin with `prefix`. Only the messages since the previous scan are read.
     pub(crate) async fn scan(&self, prefix: &str) -> worker::Result<Vec<(String, Row)>> {
+        self.when_current(|| self.rows(prefix)).await
+    }
+
+    /// Like [`Self::scan`], for a large result that is read often. It is the same allocation until the table changes.
+    pub(crate) async fn scan_shared(&self, prefix: &'static str) -> worker::Result<Rows> {
+        self.when_current(|| {
+            let known = self.scans.lock().get(prefix).cloned();
+            let rows = known.unwrap_or_else(|| self.rows(prefix).into());
+            self.scans.lock().insert(prefix, rows.clone());
+            rows
+        })
+        .await
+    }
+
+    /// Reads the new messages, and calls `look` before the copy can change again.
+    async fn when_current<T>(&self, look: impl FnOnce() -> T) -> worker::Result<T> {
         let backend = self.site.backend()?;
         let mut cursor = self.cursor.lock().await;
         let master =
             backend.address(&self.stored.broker).await.map_err(|it| self.describe("read", it))?;
         if cursor.master != master || !self.catch_up(&backend, &mut cursor).await? {
             *cursor = Cursor { master, ..Cursor::default() };
-            self.copy.lock().clear();
+            self.edit().clear();
             self.catch_up(&backend, &mut cursor).await?;
         }
         self.renew_index(&mut cursor).await;
+        Ok(look())
+    }
+
+    fn rows(&self, prefix: &str) -> Vec<(String, Row)> {
         let copy = self.copy.lock();
         let rows = copy.range(prefix.to_owned()..).take_while(|(key, _)| key.starts_with(prefix));
-        Ok(rows.map(|(key, row)| (key.clone(), row.clone())).collect())
+        rows.map(|(key, row)| (key.clone(), row.clone())).collect()
+    }
+
+    /// The caller holds the cursor.
+    fn edit(&self) -> MutexGuard<'_, BTreeMap<String, Row>> {
+        self.scans.lock().clear();
+        self.copy.lock()
     }
 
     /// Replaces a copy that is far behind the stored index.
@@ -136,7 +166,7 @@ impl Table {
             && let Ok(index) = serde_json::from_slice::<Index>(&row.value)
             && index.offsets.iter().sum::<i64>() >= cursor.messages() + INDEX_MESSAGES
         {
-            self.copy.lock().clear();
+            self.edit().clear();
             (cursor.offsets, cursor.unread) = (index.offsets, index.keys);
             (cursor.index, cursor.indexed) = (Some(row.offset), cursor.messages());
         }
@@ -146,7 +176,7 @@ impl Table {
             let reads: Vec<_> = cursor.unread[first..].iter().map(|key| self.read(key)).collect();
             let rows = try_join_all(reads).await?;
             let found = cursor.unread.drain(first..).zip(rows);
-            self.copy.lock().extend(found.filter_map(|(key, row)| Some((key, row?))));
+            self.edit().extend(found.filter_map(|(key, row)| Some((key, row?))));
         }
         Ok(())
     }
@@ -223,7 +253,7 @@ impl Table {
     }
 
     fn apply(&self, records: &[u8]) {
-        let mut copy = self.copy.lock();
+        let mut copy = self.edit();
         for record in topics::decode(records) {
             let Some(key) = properties::get_str(record.properties, name::KEYS) else { continue };
             if record.body.is_empty() {
