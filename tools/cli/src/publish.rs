@@ -30,6 +30,8 @@ pub use input::Input;
 use input::{BODY_BYTES_MAX, Template};
 use producer::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Producer};
 
+/// The size of one read of the input.
+const READ_BYTES: usize = 256 << 10;
 /// The size of the messages that are read ahead of the sends.
 const READ_AHEAD_BYTES: usize = 4 * BATCH_BYTES_MAX;
 
@@ -120,10 +122,10 @@ impl Args {
 
     fn open(&self) -> Result<Box<dyn BufRead + Send>> {
         let Some(path) = self.file.as_ref().filter(|path| path.as_os_str() != "-") else {
-            return Ok(Box::new(BufReader::new(std::io::stdin())));
+            return Ok(Box::new(BufReader::with_capacity(READ_BYTES, std::io::stdin())));
         };
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
-        Ok(Box::new(BufReader::new(file)))
+        Ok(Box::new(BufReader::with_capacity(READ_BYTES, file)))
     }
 
     fn template(&self) -> Result<Template> {

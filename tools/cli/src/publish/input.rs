@@ -144,14 +144,13 @@ impl Template {
         if let Some(separator) = &self.key_separator {
             let at = line.windows(separator.len()).position(|it| it == separator.as_bytes());
             let at = at.with_context(|| format!("it lacks the key separator {separator:?}"))?;
-            let body = line.split_off(at + separator.len());
             let key = str::from_utf8(&line[..at]).ok().context("the key is not UTF-8")?.trim();
             ensure!(
                 !key.is_empty() || self.writer.is_used(),
                 "the key before {separator:?} is empty"
             );
             draft.properties.insert(name::KEYS.to_owned(), key.to_owned());
-            line = body;
+            line.drain(..at + separator.len());
         }
         self.complete(Draft { body: line, ..draft }, None, false)
     }
