@@ -1,7 +1,8 @@
-"""Measures the figures of docs/performance.md and the README, and writes them and their chart.
+"""Measures the figures of a release, and writes them to the manual and the README.
 
 Each section is saved when it ends, and a later run measures only the missing ones.
-The documents are written when all sections are measured. See tools/README.md.
+The documents are written when all sections are measured.
+See docs/internals/measurements.md.
 """
 
 import argparse
@@ -128,7 +129,8 @@ def load_complete(root: Path) -> Results:
 
 
 def documents(root: Path, results: Results) -> dict[Path, str]:
-    return pages.render(results, (root / pages.README).read_text(encoding="utf-8"))
+    present = {path: (root / path).read_text(encoding="utf-8") for path in pages.EXCERPTS}
+    return pages.render(results, present)
 
 
 def write(folder: Path, contents: dict[Path, str]) -> None:

@@ -1,4 +1,4 @@
-"""Fills the templates of docs/performance.md and of the README's figures.
+"""Fills the templates of docs/performance.md, and of the figures in the README and the sizing guide.
 
 The templates state only the method. Every statement about an outcome is computed here.
 """
@@ -11,14 +11,18 @@ from string import Template
 
 import chart
 import rows
+import sizing
 from results import FiguresError, Results
 from rows import CPU, P50, P99, RATE
 from sections import SECTIONS
-from values import Measure, Row, Unit, rounds
+from values import Measure, Row, Unit, markdown, rounds
 
 PAGE = Path("docs/performance.md")
 CHART = Path("docs/performance.svg")
 README = Path("README.md")
+SIZING = Path("docs/operate/sizing.md")
+# The pages of which only the part between BEGIN and END is generated, and its template.
+EXCERPTS = {README: "readme.template", SIZING: "sizing.template"}
 BEGIN = "<!-- figures -->"
 END = "<!-- end of figures -->"
 # The comparison repeats a round in which other processes used more.
@@ -75,14 +79,9 @@ BATCH_TABLES = {
 }
 
 
-def render(results: Results, readme: str) -> dict[Path, str]:
-    """The content of each generated file, by its path in the repository."""
-    before, _, rest = readme.partition(BEGIN)
-    _, end, after = rest.partition(END)
-    if not end:
-        raise FiguresError(f"{README} lacks the lines `{BEGIN}` and `{END}`")
-
-    fields = asdict(results.program) | asdict(results.machine)
+def render(results: Results, present: dict[Path, str]) -> dict[Path, str]:
+    """The content of each generated file, by its path. `present` has the pages of EXCERPTS."""
+    fields = asdict(results.program) | asdict(results.machine) | sizing.fields(results)
     fields |= {name: table.show(results) for name, table in TABLES.items()}
     proxy_pause = rounds(results, "failover", "through the proxy: pause_us", "FerroMQ")
     fields |= {
@@ -101,11 +100,14 @@ def render(results: Results, readme: str) -> dict[Path, str]:
 
     fields |= {name: batch_table(results, columns) for name, columns in BATCH_TABLES.items()}
     fields["batches"] = fill("batches.template") if "batches" in results.sections else ""
-    return {
-        PAGE: fill("page.template"),
-        CHART: chart.draw(results),
-        README: f"{before}{BEGIN}\n\n{fill('readme.template')}\n{END}{after}",
-    }
+    contents = {PAGE: fill("page.template"), CHART: chart.draw(results)}
+    for path, template in EXCERPTS.items():
+        before, _, rest = present[path].partition(BEGIN)
+        _, end, after = rest.partition(END)
+        if not end:
+            raise FiguresError(f"{path} lacks the lines `{BEGIN}` and `{END}`")
+        contents[path] = f"{before}{BEGIN}\n\n{fill(template)}\n{END}{after}"
+    return contents
 
 
 def batch_table(results: Results, columns: list[rows.Column]) -> str:
@@ -178,8 +180,3 @@ def commands(results: Results) -> str:
     names = [section.name for section in SECTIONS if section.name in results.sections]
     lines = [[f"`{name}`", f"`{results.sections[name].command}`"] for name in names]
     return markdown([["section", "command"], *lines])
-
-
-def markdown(lines: list[list[str]]) -> str:
-    header, *body = lines
-    return "\n".join(f"| {' | '.join(line)} |" for line in [header, ["---"] * len(header), *body])

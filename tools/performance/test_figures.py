@@ -21,7 +21,8 @@ from values import DASH, TIMES, Comparison, Unit
 
 PROGRAM = Program("9.9.9", "1a2b3c4d", "packaged program", "0" * 64)
 MACHINE = Machine("a processor", 2, 16, "Linux 7.3", "ext4", "OpenJDK 17", "0" * 12)
-README = f"Before.\n{pages.BEGIN}\nOld figures.\n{pages.END}\nAfter.\n"
+PAGE = f"Before.\n{pages.BEGIN}\nOld figures.\n{pages.END}\nAfter.\n"
+PRESENT = dict.fromkeys(pages.EXCERPTS, PAGE)
 
 
 def invented() -> Results:
@@ -52,7 +53,7 @@ class Files(unittest.TestCase):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.file = self.root / main.RECORDED
         self.file.parent.mkdir(parents=True)
-        (self.root / pages.README).write_text(README)
+        main.write(self.root, PRESENT)
 
     def publish(self) -> None:
         invented().save(self.file)
@@ -73,13 +74,13 @@ class Files(unittest.TestCase):
 
     def test_an_earlier_release_needs_no_results_of_a_newer_section(self) -> None:
         results = invented()
-        self.assertIn("50 B / 100 B", pages.render(results, README)[pages.PAGE])
+        self.assertIn("50 B / 100 B", pages.render(results, PRESENT)[pages.PAGE])
         del results.sections["batches"]
         self.assertEqual(main.names_of(main.missing(results, quick=False)), "batches")
 
         results.program = replace(PROGRAM, version="0.5.0")
         self.assertEqual(main.missing(results, quick=False), [])
-        self.assertNotIn("Compressed batches", pages.render(results, README)[pages.PAGE])
+        self.assertNotIn("Compressed batches", pages.render(results, PRESENT)[pages.PAGE])
 
     def test_results_of_another_program_or_machine_are_refused(self) -> None:
         invented().save(self.file)
@@ -89,7 +90,7 @@ class Files(unittest.TestCase):
             main.resume(self.file, PROGRAM, replace(MACHINE, cores=4))
 
     def test_the_check_notices_an_edit_of_each_document(self) -> None:
-        for path in (pages.PAGE, pages.CHART, pages.README):
+        for path in (pages.PAGE, pages.CHART, *pages.EXCERPTS):
             self.publish()
             file = self.root / path
             file.write_text(file.read_text().replace("9.9.9", "9.9.8"))
@@ -106,9 +107,9 @@ class Files(unittest.TestCase):
 class Documents(unittest.TestCase):
     def test_a_loss_is_in_the_readme_the_page_and_the_chart(self) -> None:
         results = invented()
-        won = pages.render(results, README)
+        won = pages.render(results, PRESENT)
         results.sections["kafka"].samples["read a backlog: records/s"]["standalone"] = [80.0] * 3
-        lost = pages.render(results, README)
+        lost = pages.render(results, PRESENT)
 
         loss = f"Compared with Kafka: reading a backlog (records/s **0.80{TIMES}**)."
         for path in (pages.README, pages.PAGE):
@@ -119,16 +120,26 @@ class Documents(unittest.TestCase):
             chart = ElementTree.fromstring(documents[pages.CHART])
             self.assertEqual(len(chart.findall("*[@class='worse']")), count)
 
-    def test_the_rest_of_the_readme_stays(self) -> None:
-        readme = pages.render(invented(), README)[pages.README]
-        self.assertTrue(readme.startswith("Before.\n") and readme.endswith("\nAfter.\n"))
-        self.assertNotIn("Old figures", readme)
+    def test_the_rest_of_a_page_stays(self) -> None:
+        for path in pages.EXCERPTS:
+            page = pages.render(invented(), PRESENT)[path]
+            self.assertTrue(page.startswith("Before.\n") and page.endswith("\nAfter.\n"))
+            self.assertNotIn("Old figures", page)
+
+    def test_the_sizing_guide_computes_cores_from_the_median_cost(self) -> None:
+        results = invented()
+        results.sections["java"].samples["cpu_us"]["FerroMQ"] = [9.0, 10.0, 90.0]
+        results.sections["pull"].samples["cpu_us"]["FerroMQ"] = [1.0] * 3
+
+        guide = pages.render(results, PRESENT)[pages.SIZING]
+        self.assertIn("Java remoting producer | 10.0 µs | 2.0 |", guide)
+        self.assertIn("= 2.6 cores", guide)
 
     def test_a_measured_section_must_have_all_its_values(self) -> None:
         results = invented()
         del results.sections["one"].samples["p99_us"]
         with self.assertRaisesRegex(FiguresError, "one has no values of 'p99_us'"):
-            pages.render(results, README)
+            pages.render(results, PRESENT)
 
     def test_a_cell_has_the_medians_and_their_ratio(self) -> None:
         cases: list[tuple[Unit, list[float], list[float], str]] = [
@@ -163,7 +174,7 @@ class Readers(unittest.TestCase):
         samples = readers.collect(readers.failover(Output(table, "")))
         results.sections["failover"] = replace(results.sections["failover"], samples=samples)
 
-        lines = pages.render(results, README)[pages.PAGE].splitlines()
+        lines = pages.render(results, PRESENT)[pages.PAGE].splitlines()
         row = next(line for line in lines if line.startswith("| a killed master"))
         self.assertIn(f"0.50{TIMES}", row)
 

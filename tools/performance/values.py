@@ -116,3 +116,8 @@ def times(ratio: float) -> str:
         return DASH
     digits = 1 if ratio >= 9.995 else 2 if ratio >= 0.0995 else 3
     return f"{ratio:.{digits}f}{TIMES}"
+
+
+def markdown(lines: list[list[str]]) -> str:
+    header, *body = lines
+    return "\n".join(f"| {' | '.join(line)} |" for line in [header, ["---"] * len(header), *body])
