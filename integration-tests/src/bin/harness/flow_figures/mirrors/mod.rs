@@ -1,5 +1,5 @@
 //! Measures mirrors: `clients/run mirror-figures`.
-//! The method is in docs/internals/cluster-measurements.md.
+//! The method is in docs/internals/measurements.md.
 
 mod site;
 
