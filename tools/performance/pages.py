@@ -1,4 +1,4 @@
-"""Fills the templates of docs/performance.md, and of the figures in the README and the sizing guide.
+"""Fills the templates of docs/performance.md, the README and the sizing guide.
 
 The templates state only the method. Every statement about an outcome is computed here.
 """
@@ -71,6 +71,7 @@ TABLES = {
     "flow_latency": Table(rows.FLOW_LATENCY, [P50, P99], "Kafka Streams"),
     "background": Table(rows.BACKGROUND, [P50, P99], None),
 }
+SEPARATE = ("separate", "separate_latency")
 BATCH_TABLES = {
     "batch_bytes": rows.BATCH_BYTES,
     "transaction_bytes": rows.TRANSACTION_BYTES,
@@ -87,6 +88,7 @@ def render(results: Results, present: dict[Path, str]) -> dict[Path, str]:
     fields |= {
         "headline": Table(rows.JAVA, [RATE, P99, CPU], None).show(results, with_ranges=False),
         "losses": losses(results),
+        "loss_counts": loss_counts(results),
         "disturbances": disturbances(results),
         "proxy_pause": Unit.MICROSECONDS.show(median(proxy_pause)),
         "lost": lost_messages(results),
@@ -141,6 +143,30 @@ def losses(results: Results) -> str:
     if not lines:
         return ""
     return "\n".join(["FerroMQ is worse than the other server in these cases:", "", *lines])
+
+
+def loss_counts(results: Results) -> str:
+    """One sentence that counts the loads in which FerroMQ is worse, for each other server."""
+    by_rival: dict[str, list[bool]] = {}
+    for name, table in TABLES.items():
+        rival = "Kafka if the proxy is a separate process" if name in SEPARATE else table.rival
+        if not rival:
+            continue
+        for row in table.rows:
+            is_worse = any(row.compare(results, measure).is_worse for measure in table.measures)
+            by_rival.setdefault(rival, []).append(is_worse)
+
+    counts = [
+        f"{sum(loads)} of {len(loads)} loads against {rival}"
+        for rival, loads in by_rival.items()
+        if any(loads)
+    ]
+    if not counts:
+        return "FerroMQ is worse in none of the measured loads."
+
+    *others, last = counts
+    listed = f"{', '.join(others)}, and {last}" if others else last
+    return f"FerroMQ is not always ahead: at least one measure is worse in {listed}."
 
 
 def disturbances(results: Results) -> str:

@@ -105,16 +105,17 @@ class Files(unittest.TestCase):
 
 
 class Documents(unittest.TestCase):
-    def test_a_loss_is_in_the_readme_the_page_and_the_chart(self) -> None:
+    def test_a_loss_is_counted_in_the_readme_and_shown_in_the_page_and_the_chart(self) -> None:
         results = invented()
         won = pages.render(results, PRESENT)
         results.sections["kafka"].samples["read a backlog: records/s"]["standalone"] = [80.0] * 3
         lost = pages.render(results, PRESENT)
 
         loss = f"Compared with Kafka: reading a backlog (records/s **0.80{TIMES}**)."
-        for path in (pages.README, pages.PAGE):
-            self.assertNotIn("Compared with Kafka:", won[path])
-            self.assertIn(loss, lost[path])
+        self.assertNotIn("Compared with Kafka:", won[pages.PAGE])
+        self.assertIn(loss, lost[pages.PAGE])
+        self.assertIn("worse in none", won[pages.README])
+        self.assertIn("worse in 1 of 10 loads against Kafka.", lost[pages.README])
         # The legend has one box of this class.
         for documents, count in ((won, 1), (lost, 2)):
             chart = ElementTree.fromstring(documents[pages.CHART])
