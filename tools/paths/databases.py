@@ -72,7 +72,7 @@ def postgres() -> Iterator[Postgres]:
         data = ["-D", f"{folder}/data"]
         run([*user, str(programs / "initdb"), *data, "-U", "postgres", "-E", "UTF8", "--no-sync"])
 
-        port, _ = free_ports()
+        [port] = free_ports(1)
         settings = ["-c", "wal_level=logical", "-c", "max_wal_size=4GB", "-c", "autovacuum=off"]
         command = [*user, str(programs / "postgres"), *data, "-k", "", "-p", str(port), *settings]
         with started([*command, "-h", "127.0.0.1"], Path(folder), port, signal.SIGQUIT) as pid:
@@ -142,6 +142,9 @@ def copy_tables(server: FerroMQ, count: int) -> Costs:
 
 
 ROWS = [
-    *(Row(f"postgres-{it}", 500_000, "COPY", partial(write, it)) for it in ("insert", "upsert", "cdc")),
+    *(
+        Row(f"postgres-{it}", 500_000, "COPY", partial(write, it))
+        for it in ("insert", "upsert", "cdc")
+    ),
     Row("postgres-tables", 500, "pg_dump", copy_tables),
 ]

@@ -5,7 +5,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from servers import Cost, FerroMQ, PathError
+from servers import Cost, FerroMQ, PathError, Server, run
 
 type Costs = tuple[Cost, Cost | None]
 
@@ -58,3 +58,28 @@ def apply(server: FerroMQ, **resources: object) -> None:
 
 def topic_source(topic: str) -> dict[str, object]:
     return {"type": "rocketmq", "config": {"topic": topic, "start": "earliest"}}
+
+
+def kcat(server: Server, *arguments: str) -> list[str]:
+    return ["kcat", "-q", "-b", f"127.0.0.1:{server.port}", *arguments]
+
+
+def write_with_kcat(server: FerroMQ, lines: str) -> Cost:
+    server.run("topic", "create", "baseline")
+    with server.measure() as cost:
+        run(kcat(server, "-P", "-t", "baseline", "-K", "\t"), lines)
+    return cost
+
+
+def read_with_kcat(server: FerroMQ, count: int) -> Cost:
+    with server.measure() as cost:
+        printed = run(kcat(server, "-C", "-t", "orders", "-e"))
+    check("lines", printed.count("\n"), count)
+    return cost
+
+
+def stored(server: FerroMQ, topic: str) -> int:
+    """The number of messages in a topic."""
+    return sum(
+        row["messages"] for row in json.loads(server.run("topic", "show", topic, "-o", "json"))
+    )

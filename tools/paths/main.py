@@ -12,7 +12,7 @@ from pathlib import Path
 import servers
 from inputs import Row
 from rows import ROWS
-from servers import Cost, PathError
+from servers import Cost, PathError, Setup
 
 COLUMNS = "{:20} {:>8} {:>8} {:>11} {:>11} {:>6} {:>7}  {}"
 
@@ -23,23 +23,31 @@ def main() -> None:
     parser.add_argument("rows", nargs="*", choices=[row.name for row in ROWS], help="default: all")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--scale", type=float, default=1, help="multiplies the sizes")
+    parser.add_argument(
+        "--layout",
+        choices=["standalone", "separate", "replicas"],
+        default="standalone",
+        help="one process; one for each role; or these and a slave",
+    )
+    parser.add_argument("--cold", action="store_true", help="evicts the stores from the page cache")
     options = parser.parse_intermixed_args()
 
     print(f"seed {options.seed}; growth compares the CPU time of the two sizes")
     titles = ("row", "size", "seconds", "client CPU", "server CPU", "MiB", "growth", "baseline")
     print(COLUMNS.format(*titles))
+    setup = Setup(options.program.resolve(), options.layout, options.cold)
     for row in ROWS:
         if row.name in (options.rows or [row.name]):
             random.seed(options.seed)
-            measure(row, options.program.resolve(), round(row.size * options.scale / 10))
+            measure(row, setup, round(row.size * options.scale / 10))
 
 
-def measure(row: Row, program: Path, small: int) -> None:
+def measure(row: Row, setup: Setup, small: int) -> None:
     earlier = None
     for size in (small, 10 * small):
         with (
             tempfile.TemporaryDirectory() as folder,
-            servers.ferromq(program, Path(folder)) as server,
+            servers.ferromq(setup, Path(folder)) as server,
         ):
             cost, baseline = row.measure(server, size)
 

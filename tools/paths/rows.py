@@ -4,10 +4,12 @@ import json
 import time
 from functools import partial
 
+import copies
 import databases
+import protocols
 import queries
 import servers
-from inputs import Costs, Row, apply, check, fill, orders, topic_source
+from inputs import Costs, Row, apply, check, fill, kcat, orders, topic_source, write_with_kcat
 from servers import INSTALLED, Cost, FerroMQ, Server, run, wait
 
 IDLE_SECONDS = 30
@@ -26,22 +28,15 @@ for result in results.values():
 """
 
 
-def kcat(server: Server, *arguments: str) -> list[str]:
-    return ["kcat", "-q", "-b", f"127.0.0.1:{server.port}", *arguments]
-
-
 def publish(flags: str, server: FerroMQ, count: int) -> Costs:
     lines = orders(count)
-    for topic in ("orders", "baseline"):
-        server.run("topic", "create", topic)
+    server.run("topic", "create", "orders")
 
     with server.measure() as cost:
         flags = f"pub orders --key-separator \\t -o json {flags}"
         printed = server.run(*flags.split(), text=lines)
     check("messages", json.loads(printed)[0]["messages"], count)
-    with server.measure() as baseline:
-        run(kcat(server, "-P", "-t", "baseline", "-K", "\t"), lines)
-    return cost, baseline
+    return cost, write_with_kcat(server, lines)
 
 
 def consume(server: FerroMQ, count: int, *, to_file: bool) -> Costs:
@@ -97,7 +92,7 @@ def idle_mirror(server: FerroMQ, count: int) -> Costs:
         return cost
 
     without_mirror = idle()
-    with servers.ferromq(server.program, server.folder / "source") as source:
+    with servers.ferromq(server.setup, server.folder / "source") as source:
         topics = [{"name": f"orders-{number}"} for number in range(count)]
         apply(source, topics=topics)
         origin = {"site": "a", "nameserver": f"127.0.0.1:{source.nameserver}"}
@@ -112,6 +107,8 @@ ROWS = [
     Row("pub-delay", 200_000, "kcat", partial(publish, "--delay 1h")),
     Row("sub-group-file", 200_000, "kcat", partial(consume, to_file=True)),
     Row("sub-group-pipe", 200_000, "kcat", partial(consume, to_file=False)),
+    *protocols.ROWS,
+    *copies.ROWS,
     *queries.ROWS,
     *databases.ROWS,
     Row("kafka-create-topics", 2000, "Kafka", partial(change_topics, "create")),

@@ -8,9 +8,10 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import override
 
 INSTALLED = Path(__file__).resolve().parents[2] / "integration-tests/connectors/target"
 WAIT_SECONDS_MAX = 600
@@ -39,21 +40,25 @@ class Cost:
 
 @dataclass
 class Server:
-    pid: int
+    pids: list[int]
     # The port for Kafka's clients.
     port: int
     folder: Path
 
     def cpu_seconds(self) -> float:
         # The id of the clock with the CPU time of another process.
-        return time.clock_gettime((~self.pid << 3) | 2)
+        return sum(time.clock_gettime((~pid << 3) | 2) for pid in self.pids)
 
     def mib(self) -> float:
-        status = Path(f"/proc/{self.pid}/status").read_text()
-        return int(status.split("RssAnon:")[1].split()[0]) / 1024
+        statuses = (Path(f"/proc/{pid}/status").read_text() for pid in self.pids)
+        return sum(int(it.split("RssAnon:")[1].split()[0]) for it in statuses) / 1024
+
+    def prepare(self) -> None:
+        """Runs before each measurement."""
 
     @contextmanager
     def measure(self) -> Iterator[Cost]:
+        self.prepare()
         cost = Cost()
         ended = threading.Event()
         mib = self.mib()
@@ -75,15 +80,34 @@ class Server:
             sampler.join()
 
 
+@dataclass(frozen=True)
+class Setup:
+    program: Path
+    # `standalone`, `separate` or `replicas`.
+    layout: str = "standalone"
+    # Whether the page cache loses the stores before each measurement.
+    is_cold: bool = False
+
+
 @dataclass
 class FerroMQ(Server):
-    program: Path
+    setup: Setup
     nameserver: int
+
+    @override
+    def prepare(self) -> None:
+        if not self.setup.is_cold:
+            return
+        for path in self.folder.glob("data*/**/*"):
+            # A broker replaces some of its files at any time.
+            with suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+                os.fsync(file)
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def command(self, *arguments: str) -> list[str]:
         """The caller's saved contexts and credentials belong to other clusters."""
         environment = [f"HOME={self.folder}", f"NAMESRV_ADDR=127.0.0.1:{self.nameserver}"]
-        return ["env", "-i", *environment, str(self.program), *arguments]
+        return ["env", "-i", *environment, str(self.setup.program), *arguments]
 
     def run(self, *arguments: str, text: str = "") -> str:
         return run(self.command(*arguments), text)
@@ -114,23 +138,54 @@ def wait(event: str, has_happened: Callable[[], bool]) -> None:
 
 
 @contextmanager
-def ferromq(program: Path, folder: Path) -> Iterator[FerroMQ]:
-    """A standalone server with the default settings, apart from its ports and folders."""
+def ferromq(setup: Setup, folder: Path) -> Iterator[FerroMQ]:
+    """Servers with the default settings, apart from their ports, folders and targets."""
     (folder / "files").mkdir(parents=True)
     settings = {"eventFileDirectory": str(folder / "files"), "eventTargetNetworks": "127.0.0.0/8"}
     (folder / "proxy.json").write_text(json.dumps(settings))
-    nameserver, proxy = free_ports()
-    flags = f"--nameserver-port {nameserver} --proxy-port {proxy} --broker-port 0 --data data"
-    flags += " --proxy-config proxy.json --set httpPort=off"
-    command = ["env", "-i", str(program), "server", "standalone", *flags.split()]
-    with started(command, folder, proxy) as pid:
-        yield FerroMQ(pid, proxy, folder, program, nameserver)
+
+    nameserver, proxy, *others = free_ports(6)
+    cluster = f"--namesrv 127.0.0.1:{nameserver}"
+
+    def broker(number: int, flags: str) -> tuple[str, int]:
+        port, for_replicas = others[2 * number : 2 * number + 2]
+        flags += f" --set listenPort={port} --set haListenPort={for_replicas}"
+        return (
+            f"broker {cluster} --set brokerName=a --set storePathRootDir=data{number} {flags}",
+            port,
+        )
+
+    if setup.layout == "standalone":
+        ports = f"--nameserver-port {nameserver} --proxy-port {proxy} --broker-port 0"
+        roles = [(f"standalone {ports} --data data --proxy-config proxy.json", proxy)]
+    else:
+        roles = [
+            (f"nameserver --data names --set listenPort={nameserver}", nameserver),
+            broker(0, ""),
+        ]
+        if setup.layout == "replicas":
+            roles.append(broker(1, "--set brokerRole=SLAVE --set brokerId=1"))
+        roles.append((f"proxy {cluster} --port {proxy} --data keys --config proxy.json", proxy))
+
+    with ExitStack() as running:
+        pids = []
+        for flags, port in roles:
+            command = [
+                "env",
+                "-i",
+                str(setup.program),
+                "server",
+                *flags.split(),
+                "--set=httpPort=off",
+            ]
+            pids.append(running.enter_context(started(command, folder, port)))
+        yield FerroMQ(pids, proxy, folder, setup, nameserver)
 
 
 @contextmanager
 def kafka(folder: Path) -> Iterator[Server]:
     folder.mkdir(parents=True)
-    port, controller = free_ports()
+    port, controller = free_ports(2)
     settings = folder / "server.properties"
     settings.write_text(
         KAFKA_SETTINGS.format(data=folder / "data", port=port, controller=controller)
@@ -141,12 +196,14 @@ def kafka(folder: Path) -> Iterator[Server]:
     cluster = ["--cluster-id", "FerroMQsTestCluster00A", "--config", str(settings)]
     run([*java, "kafka.tools.StorageTool", "format", *cluster])
     with started([*java, "kafka.Kafka", str(settings)], folder, port) as pid:
-        yield Server(pid, port, folder)
+        yield Server([pid], port, folder)
 
 
 @contextmanager
-def started(command: list[str], folder: Path, port: int, end: int = signal.SIGKILL) -> Iterator[int]:
-    log = folder / "server.log"
+def started(
+    command: list[str], folder: Path, port: int, end: int = signal.SIGKILL
+) -> Iterator[int]:
+    log = folder / f"server-{port}.log"
     with log.open("w") as output:
         process = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output)
 
@@ -165,10 +222,12 @@ def started(command: list[str], folder: Path, port: int, end: int = signal.SIGKI
         process.wait()
 
 
-def free_ports() -> tuple[int, int]:
-    address = ("127.0.0.1", 0)
-    with socket.create_server(address) as one, socket.create_server(address) as other:
-        return one.getsockname()[1], other.getsockname()[1]
+def free_ports(count: int) -> list[int]:
+    with ExitStack() as sockets:
+        servers = [
+            sockets.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
+        ]
+        return [server.getsockname()[1] for server in servers]
 
 
 def children_cpu_seconds() -> float:
