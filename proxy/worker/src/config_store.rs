@@ -34,6 +34,7 @@ const PULL_BATCH: i32 = 32;
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time, a caller no longer waits for the read of another, whose broker may be frozen.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
+const CREATION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often the store looks for values to rewrite.
 const RENEW_PERIOD: Duration = Duration::from_secs(3600);
 /// The age at which a value is rewritten. It is well below the usual retention of brokers.
@@ -72,11 +73,19 @@ pub struct ConfigStore {
     table: Mutex<Table>,
     /// Held by the caller that reads to the end of the topic for the others.
     turn: Semaphore,
+    /// Held by the caller that creates the topic.
+    creation: Semaphore,
 }
 
 impl ConfigStore {
     pub fn new(backend: Arc<Backend>, names: ConfigNames) -> Self {
-        Self { backend, names, table: Mutex::default(), turn: Semaphore::new(1) }
+        Self {
+            backend,
+            names,
+            table: Mutex::default(),
+            turn: Semaphore::new(1),
+            creation: Semaphore::new(1),
+        }
     }
 
     pub fn get(&self, key: &str) -> Option<Versioned> {
@@ -433,6 +442,12 @@ impl ConfigStore {
     /// Creates the topic on the own cluster's first broker by name that is not drained. The topic
     /// is compacted if that broker compares revisions.
     async fn create_topic(&self) -> Result<Arc<Route>, Failed> {
+        // Each of many concurrent first writes would otherwise create and delete a topic to probe the broker.
+        let _turn = tokio::time::timeout(CREATION_WAIT_MAX, self.creation.acquire()).await;
+        if let Some(route) = self.backend.route(self.names.topic).await? {
+            return Ok(route);
+        }
+
         // Only one broker's copy of the topic is read, so creating a second copy would hide the
         // records of one of the two.
         if let Some(route) = self.check_absence().await? {
