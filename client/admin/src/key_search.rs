@@ -84,6 +84,9 @@ impl Admin {
             match self.cluster.find_reporting(&query, &report).await {
                 Ok(messages) => found.extend(messages),
                 Err(error) if error.is(ReplyCode::NoMessage) => {}
+                Err(error) if error.is(ReplyCode::TopicNotExist) => {
+                    return Err(Box::pin(self.cluster.missing_topic(topic)).await);
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -102,7 +102,11 @@ fn messages_are_selected_by_tag_offset_and_id_until_they_are_purged() {
         assert_eq!(shell.row(&format!("ferromq message find t --id {id}"))["id"], sent["id"]);
         shell.fails(&format!("ferromq message find other --id {id}"), "has no message");
     }
-    shell.ok("ferromq group create g; ferromq group reset g -t t --offset 48 --yes");
+    shell.fails("ferromq message find absent --key key", "`absent` does not exist");
+    shell.ok("ferromq group create g");
+    shell.fails("ferromq group reset g --to start --yes", "reads 0 topics, so add --topic");
+    shell
+        .ok("ferromq group reset g -t t --offset 7 --yes; ferromq group reset g --offset 48 --yes");
     assert_eq!(shell.ok("ferromq sub t --group g --limit 1"), "48\n");
     let topic = shell.row("ferromq topic show t");
     assert!(topic["brokerMessages"] == 51 && topic["bytes"].as_i64() > Some(51 * 91), "{topic}");
