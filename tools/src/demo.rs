@@ -113,8 +113,13 @@ pub(crate) async fn run(args: Args) -> Result<()> {
 fn avoid_taken_ports(server: &mut Standalone) {
     let is_taken = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_err();
     let ports = [&mut server.nameserver_port, &mut server.broker_port, &mut server.proxy_port];
-    let has_files = server.config.is_some() || server.proxy_config.is_some();
-    if !has_files && ports.iter().all(|it| it.is_none()) && USUAL_PORTS.into_iter().any(is_taken) {
+    let may_set_ports = server.config.is_some()
+        || server.proxy_config.is_some()
+        || server.settings.iter().any(|setting| setting.contains("Port="));
+    if !may_set_ports
+        && ports.iter().all(|it| it.is_none())
+        && USUAL_PORTS.into_iter().any(is_taken)
+    {
         for port in ports {
             *port = Some(0);
         }

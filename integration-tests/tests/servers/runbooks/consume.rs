@@ -104,7 +104,7 @@ fn messages_are_selected_by_tag_offset_and_id_until_they_are_purged() {
     }
     shell.fails("ferromq message find absent --key key", "`absent` does not exist");
     shell.ok("ferromq group create g");
-    shell.fails("ferromq group reset g --to start --yes", "reads 0 topics, so add --topic");
+    shell.fails("ferromq group reset g --to start --yes", "has no offsets yet, so add --topic");
     shell
         .ok("ferromq group reset g -t t --offset 7 --yes; ferromq group reset g --offset 48 --yes");
     assert_eq!(shell.ok("ferromq sub t --group g --limit 1"), "48\n");

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::subscribe::From;
+use crate::terminal::notice;
 use crate::{complete, names, time};
 
 #[derive(Debug, clap::Args)]
@@ -72,14 +73,26 @@ pub(super) async fn run(admin: &Admin, common: &Common, args: &Args) -> Result<O
 
 /// The topic of a group that reads only one, apart from its retries.
 async fn only_topic(admin: &Admin, group: &str) -> Result<String, Failure> {
+    // A broker group that is down may have the offsets of another topic.
+    if !Box::pin(admin.cluster().missing_groups_if_known()).await.is_empty() {
+        return Err(Failure::Wrong("a broker group is down, so add --topic".to_owned()));
+    }
+
     let topics = admin.group_lag(group, None).await?.into_iter().map(|lag| lag.topic);
     let mut topics = BTreeSet::from_iter(topics.filter(|it| !it.starts_with(RETRY_PREFIX)));
-    let count = counted(topics.len(), "topic");
-    topics.pop_first().filter(|_| topics.is_empty()).ok_or_else(|| {
-        Failure::Wrong(format!(
-            "the group `{group}` reads {count}, so add --topic; `ferromq group lag {group}` lists them"
-        ))
-    })
+    let count = topics.len();
+    match topics.pop_first() {
+        None => {
+            Err(Failure::Wrong(format!("the group `{group}` has no offsets yet, so add --topic")))
+        }
+        Some(topic) if count == 1 => {
+            notice(&format!("the group `{group}` reads the topic `{topic}`"));
+            Ok(topic)
+        }
+        Some(_) => Err(Failure::Wrong(format!(
+            "the group `{group}` reads {count} topics, so add --topic; `ferromq group lag {group}` lists them"
+        ))),
+    }
 }
 
 /// The target that `--offset` selects, and its description.

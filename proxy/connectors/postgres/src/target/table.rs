@@ -247,7 +247,7 @@ fn description(name: &TableName) -> String {
         r"WITH found AS MATERIALIZED (
            SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relchecks,
              relkind IN ('r', 'p') AS is_stored,
-             relkind = 'r' AS has_own_file,
+             relkind = 'r' AND NOT relhassubclass AS has_all_rows,
              relkind IN ('r', 'p') AND NOT relhasrules AND NOT relrowsecurity AS allows_copy,
              relkind IN ('r', 'p') AND NOT EXISTS (
                SELECT FROM pg_class part
@@ -282,7 +282,7 @@ fn description(name: &TableName) -> String {
            coalesce((SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
                     (SELECT typname FROM pg_type WHERE oid = base.oid AND typname = 'citext')),
            has_cascades, is_stored, allows_copy AND is_plain, primary_key, quote_ident(current_user),
-           format_type(atttypid, atttypmod), has_own_file
+           format_type(atttypid, atttypmod), has_all_rows
          FROM found JOIN pg_attribute ON attrelid = found.oid, {}
          WHERE attnum > 0 AND NOT attisdropped ORDER BY attnum",
         literal(&name.quoted()),
