@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use protocol::attributes::{KAFKA_NAME, KEY_PARTITIONER};
-use protocol::body::TopicConfig;
+use protocol::body::{BrokerData, TopicConfig};
 use protocol::header::topic::DeleteTopic;
 use protocol::internal::has_dead_letters;
 use protocol::naming::Name;
@@ -354,6 +354,34 @@ impl Admin {
         })
     }
 
+    /// The hazards, other than warnings, of deleting all these topics. It costs about as much as the plan for one of them.
+    /// Fails unless every master answers.
+    pub async fn review_deletions(&self, topics: &[&str]) -> Result<Vec<Hazard>, Error> {
+        let Some(first) = topics.first() else { return Ok(Vec::new()) };
+        self.cluster.require_one_cluster(None).await?;
+        let info = self.cluster.known_info().await?;
+        let absent = Object::Topic(first).absent_masters(&self.cluster, &info, None).await?;
+        let mut hazards = review::emptying(&self.cluster, &info, topics).await?;
+        hazards.extend(absent);
+        Ok(hazards)
+    }
+
+    /// Deletes one of the topics of [`Self::review_deletions`].
+    pub async fn delete_reviewed_topic(&self, topic: &str) -> Result<Outcome, Error> {
+        let Some(route) = self.cluster.route_if_any(topic).await? else {
+            return Err(self.cluster.missing_topic(topic).await);
+        };
+        let master = |group: &BrokerData| {
+            Master::of(group).ok_or_else(|| Error::BrokerUnavailable {
+                broker: group.broker_name.clone(),
+                reason: "it has no master".to_owned(),
+            })
+        };
+        let masters: Vec<Master> =
+            route.broker_datas.iter().map(master).collect::<Result<_, _>>()?;
+        Ok(delete_at(&self.cluster, &masters, topic).await)
+    }
+
     /// The settings under the stored name, and whether the topic exists. Fails for an invalid name or number of queues.
     async fn with_stored_name(&self, spec: &TopicSpec) -> Result<(TopicSpec, bool), Error> {
         let name = Name::topic(&spec.name)?;
@@ -528,19 +556,21 @@ impl TopicDeletion {
     /// Deletes the topic on its masters, and so on their replicas. If all succeed, removes its route from the
     /// nameservers.
     pub async fn apply(self) -> Outcome {
-        let cluster = &self.admin.cluster;
-        let mut outcome = Outcome::default();
-        for Master { address, .. } in &self.masters {
-            let result =
-                match cluster.ask(address, &DeleteTopic { topic: self.topic.clone() }).await {
-                    Err(error) if !error.is(ReplyCode::TopicNotExist) => Err(error),
-                    _ => Ok(()),
-                };
-            if outcome.record(address, result).is_none() {
-                return outcome;
-            }
-        }
-        outcome.merge(delete_route(cluster, &self.topic, None).await);
-        outcome
+        delete_at(&self.admin.cluster, &self.masters, &self.topic).await
     }
+}
+
+async fn delete_at(cluster: &Cluster, masters: &[Master], topic: &str) -> Outcome {
+    let mut outcome = Outcome::default();
+    for Master { address, .. } in masters {
+        let result = match cluster.ask(address, &DeleteTopic { topic: topic.to_owned() }).await {
+            Err(error) if !error.is(ReplyCode::TopicNotExist) => Err(error),
+            _ => Ok(()),
+        };
+        if outcome.record(address, result).is_none() {
+            return outcome;
+        }
+    }
+    outcome.merge(delete_route(cluster, topic, None).await);
+    outcome
 }

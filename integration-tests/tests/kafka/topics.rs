@@ -1,7 +1,7 @@
 //! Names, partition tables, addresses and the administration of topics.
 
 use integration_tests::cluster::{self, wait_until};
-use kafka_protocol::error::ResponseError::*;
+use kafka_protocol::error::ResponseError::{self, *};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, DescribeClusterRequest, FindCoordinatorRequest,
@@ -176,6 +176,29 @@ fn one_request_creates_and_deletes_many_topics_and_a_repeated_name_only_once() {
     assert!(
         !site.shell.ok("topic list -o csv", "").lines().skip(1).any(|line| line.starts_with('t'))
     );
+}
+
+#[test]
+fn a_large_request_neither_replaces_an_ordinary_topic_nor_deletes_an_archive() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("first", 1, &[]));
+    site.shell.ok("event bus create t7", "");
+    site.shell.ok("event archive create audit --bus t7 --days 3", "");
+    let names: Vec<TopicName> = (0..20).map(|number| text(&format!("t{number}"))).collect();
+    let only_the_bus = |error: ResponseError| {
+        Vec::from_iter((0..20).map(|number| if number == 7 { error.code() } else { 0 }))
+    };
+
+    let topic = CreatableTopic::default().with_num_partitions(1).with_replication_factor(-1);
+    let topics = names.iter().map(|name| topic.clone().with_name(name.clone()));
+    let created = client.ask(5, &CreateTopicsRequest::default().with_topics(topics.collect()));
+    let codes = Vec::from_iter(created.topics.iter().map(|topic| topic.error_code));
+    assert_eq!(codes, only_the_bus(TopicAlreadyExists));
+
+    let deleted = client.ask(5, &DeleteTopicsRequest::default().with_topic_names(names));
+    let codes = Vec::from_iter(deleted.responses.iter().map(|topic| topic.error_code));
+    assert_eq!(codes, only_the_bus(PolicyViolation));
 }
 
 #[test]

@@ -87,7 +87,7 @@ pub(crate) async fn create_topics(
     let server = &context.server;
     let CreateTopics { topics, dry_run } = request;
     let brokers = &Brokers::read(server).await;
-    let loads = &Loads::default();
+    let loads = &Loads::for_topics(topics.len());
     let create = |mut definition: Definition| async move {
         if definition.partitions == -1 {
             definition.partitions = server.config.partitions;
@@ -153,13 +153,26 @@ pub(crate) async fn delete_topics(
     }
 
     let names = &names;
-    let delete = |wanted: Result<String, u128>| async move {
+    let server = &context.server;
+    let limit = match request.0.len() {
+        ..=CONCURRENT_MAX => CONCURRENT_MAX,
+        _ => changes_max(&Box::pin(Brokers::read(server)).await),
+    };
+    let find = |wanted: Result<String, u128>| async move {
         let topic = match &wanted {
             Ok(name) => deletable(context, name).await,
             Err(id) => deletable_by_id(context, names, *id).await,
         };
+        (wanted, topic)
+    };
+    let found = concurrently_up_to(limit, request.0, find).await;
+    let stored = found.iter().filter_map(|(_, topic)| Some(topic.as_ref().ok()?.name.as_str()));
+    let stored = Vec::from_iter(stored);
+    let is_reviewed = topic_changes::may_delete_all(server, &stored).await;
+
+    let delete = |(wanted, topic): (Result<String, u128>, Result<Arc<Topic>, Refusal>)| async move {
         let deleted = match &topic {
-            Ok(topic) => topic_changes::delete(&context.server, topic).await,
+            Ok(topic) => topic_changes::delete(server, topic, is_reviewed).await,
             Err(refusal) => Err(refusal.clone()),
         };
 
@@ -172,12 +185,7 @@ pub(crate) async fn delete_topics(
             .with_error_code(context.code(&deleted))
             .with_error_message(message(&deleted))
     };
-
-    let limit = match request.0.len() {
-        ..=CONCURRENT_MAX => CONCURRENT_MAX,
-        _ => changes_max(&Box::pin(Brokers::read(&context.server)).await),
-    };
-    let results = concurrently_up_to(limit, request.0, delete).await;
+    let results = concurrently_up_to(limit, found, delete).await;
     DeleteTopicsResponse::default().with_responses(results)
 }
 

@@ -40,6 +40,9 @@ const LEASE: Duration = Duration::from_secs(60);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(25);
 
+/// From this number on, the topics of a request are checked together.
+const BULK_TOPICS_MIN: usize = 16;
+
 type Change<'a, T> = BoxFuture<'a, Result<T, Refusal>>;
 
 /// A topic that a client asks for.
@@ -62,26 +65,30 @@ pub(crate) async fn create(
     names::check_writable(name)?;
     check_count(*partitions)?;
     settings.iter().try_for_each(|(key, value)| settings::check(key, value))?;
-    let stored = &names::stored(name)?.0;
+    let (stored, other) = &names::stored(name)?;
     let loader = &server.topics.loader;
 
     let change = async move {
-        // This answer comes first, because applications repeat their definitions at each start.
-        if loader.load(name).await?.is_some() {
-            let message = format!("Topic '{name}' already exists.");
-            return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
-        }
+        let forms = Vec::from_iter([stored].into_iter().chain(other).map(String::as_str));
+        let masters = if dry_run { None } else { loads.masters_without(server, &forms).await };
+        if masters.is_none() {
+            // This answer comes first, because applications repeat their definitions at each start.
+            if loader.load(name).await?.is_some() {
+                let message = format!("Topic '{name}' already exists.");
+                return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
+            }
 
-        // A group without a master may have an ordinary topic of this name, whose messages a new
-        // topic would hide.
-        require_masters(&loader.groups().await?)?;
-        loader.check_owner(stored).await?;
+            // A group without a master may have an ordinary topic of this name, whose messages a new
+            // topic would hide.
+            require_masters(&loader.groups().await?)?;
+            loader.check_owner(stored).await?;
+            loads::check_absence(server, stored).await?;
+        }
 
         let update = Update::whole(settings.clone()).fitted_to(brokers);
         let replicas = if brokers.is_single { 1 } else { *replicas };
         let check =
             |group: &Group| group.check_replicas(replicas).and_then(|()| update.check(group));
-        loads::check_absence(server, stored).await?;
         let (home, group) = loads.choose(server, brokers, *partitions, check).await?;
 
         let id = rand::random::<u128>();
@@ -105,7 +112,7 @@ pub(crate) async fn create(
         }
 
         loader.save(stored, Some(&record), loader.revision(stored)).await?;
-        place(server, home, config, *partitions).await?;
+        place(server, home, masters, config, *partitions).await?;
         settle(server, name, |found| found.is_some_and(|topic| topic.id == id && is_online(topic)))
             .await?;
         Ok(applied)
@@ -121,10 +128,11 @@ fn add_identity(attributes: &mut Settings, definition: &Definition, id: u128) {
     set(KAFKA_NAME, &definition.name);
 }
 
-/// Creates the queues of a new topic.
+/// Creates the queues of a new topic. `masters` are all masters, if it is known that they lack it.
 async fn place(
     server: &Server,
     home: Master,
+    masters: Option<Vec<Master>>,
     mut config: TopicConfig,
     partitions: i32,
 ) -> Result<(), Refusal> {
@@ -137,7 +145,11 @@ async fn place(
         return Ok(());
     }
 
-    let mut mappings = Mappings::read(server.admin.cluster(), &config.topic_name).await?;
+    let cluster = server.admin.cluster();
+    let mut mappings = match masters {
+        Some(masters) => Mappings::of_new(cluster, &config.topic_name, &masters)?,
+        None => Mappings::read(cluster, &config.topic_name).await?,
+    };
     mappings.layout.template = config;
     add_queues(mappings, partitions, BTreeSet::from([home.name])).await
 }
@@ -246,19 +258,37 @@ async fn check_archives(server: &Server, change: &TopicConfig) -> Result<(), Ref
     check_hazards(&hazards, &format!("ferromq topic update {name}"))
 }
 
-pub(crate) async fn delete(server: &Server, topic: &Topic) -> Result<(), Refusal> {
+/// Whether one review shows that all these topics may be deleted. Otherwise each needs its own plan.
+pub(crate) async fn may_delete_all(server: &Server, topics: &[&str]) -> bool {
+    topics.len() >= BULK_TOPICS_MIN
+        && Box::pin(server.admin.review_deletions(topics))
+            .await
+            .is_ok_and(|hazards| check_hazards(&hazards, "").is_ok())
+}
+
+/// `is_reviewed` is the result of [`may_delete_all`].
+pub(crate) async fn delete(
+    server: &Server,
+    topic: &Topic,
+    is_reviewed: bool,
+) -> Result<(), Refusal> {
     let stored = &topic.name;
     let loader = &server.topics.loader;
     let change = async move {
         require_masters(&loader.groups().await?)?;
         // Another deletion may have had the lease before this one.
-        let plan =
-            server.admin.plan_delete_topic(stored).await.map_err(|error| match error.kind() {
-                admin::ErrorKind::NotFound => Refusal::unknown_topic(&topic.kafka_name),
-                _ => error.into(),
-            })?;
-        check_hazards(&plan.hazards, &format!("ferromq topic delete {stored}"))?;
-        plan.apply().await.into_result()?;
+        let refusal = |error: admin::Error| match error.kind() {
+            admin::ErrorKind::NotFound => Refusal::unknown_topic(&topic.kafka_name),
+            _ => error.into(),
+        };
+        let outcome = if is_reviewed {
+            server.admin.delete_reviewed_topic(stored).await.map_err(refusal)?
+        } else {
+            let plan = server.admin.plan_delete_topic(stored).await.map_err(refusal)?;
+            check_hazards(&plan.hazards, &format!("ferromq topic delete {stored}"))?;
+            plan.apply().await
+        };
+        outcome.into_result()?;
         loader.remove(stored).await?;
         settle(server, &topic.kafka_name, |found| found.is_none_or(|other| other.id != topic.id))
             .await

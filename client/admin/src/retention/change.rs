@@ -182,7 +182,7 @@ impl FromStr for RetentionTime {
             "unlimited" => Ok(Self::Unlimited),
             _ => years_ms(text).or_else(|| duration::parse_ms(text)).filter(|ms| *ms > 0).map(Self::Limited).ok_or_else(|| {
                 format!(
-                    "`{text}` is not a valid retention; use a duration above 0 such as 30m, 12h or 7d, or `unlimited`, or `default`"
+                    "`{text}` is not a valid retention; use a duration above 0 such as 30m, 12h, 7d or 1y, or `unlimited`, or `default`"
                 )
             }),
         }

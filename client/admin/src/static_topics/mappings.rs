@@ -13,7 +13,7 @@ use protocol::request::RequestCode;
 use serde::Deserialize;
 
 use super::layout::{Layout, Part};
-use crate::cluster::{Cluster, body};
+use crate::cluster::{Cluster, Master, body};
 use crate::error::Error;
 use crate::update::{TopicRequest, additions};
 
@@ -77,6 +77,21 @@ impl Mappings {
             })?;
             parts.insert(broker.clone(), Part { config: body(&reply)?, mapping });
         }
+        Self::of(cluster, topic, masters, parts)
+    }
+
+    /// For a topic that none of these masters has.
+    pub fn of_new(cluster: &Cluster, topic: &str, masters: &[Master]) -> Result<Self, Error> {
+        let masters = masters.iter().map(|it| (it.name.clone(), it.address.clone()));
+        Self::of(cluster, topic, masters.collect(), BTreeMap::new())
+    }
+
+    fn of(
+        cluster: &Cluster,
+        topic: &str,
+        masters: BTreeMap<String, String>,
+        parts: BTreeMap<String, Part>,
+    ) -> Result<Self, Error> {
         let is_copy = !parts.is_empty();
         let layout = Layout::of(topic, parts).map_err(Error::Invalid)?;
         let cluster = cluster.with_timeout(cluster.timeout.max(UPDATE_TIMEOUT));
