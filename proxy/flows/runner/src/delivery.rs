@@ -579,7 +579,7 @@ impl Deliverer {
 
 /// Events with the same lane are delivered in order.
 fn lane(parcel: &Parcel, order: Order) -> (u32, Option<&str>) {
-    let key = parcel.event().attribute("partitionkey").or(parcel.subject());
+    let key = parcel.event().attribute("partitionkey").or_else(|| parcel.subject());
     (parcel.envelope.number, key.filter(|_| order != Order::Queue))
 }
 

@@ -25,10 +25,13 @@ const INVENTORY_AGE_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Loads {
     /// Whether the request has so many topics that a list of all topics is cheaper than asking about each.
     is_bulk: bool,
-    inventory: Mutex<Arc<OnceCell<Result<Arc<Inventory>, Refusal>>>>,
+    inventory: Mutex<Arc<Reading>>,
     /// The loads of the first inventory, with the queues that were placed since then.
     placed: OnceCell<Mutex<Vec<Load>>>,
 }
+
+/// One reading of the inventory, which concurrent callers share.
+type Reading = OnceCell<Result<Arc<Inventory>, Refusal>>;
 
 /// The topics of all masters.
 #[derive(Debug)]
