@@ -1,6 +1,6 @@
 //! Reads a topic from the nameservers and brokers, and keeps its stored record up to date.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -317,6 +317,8 @@ impl Loader {
             Vec::from_iter(named.filter(|it| !it.is_empty() && !groups.contains_key(*it)));
         if !unlisted.is_empty() {
             let known = Box::pin(self.cluster.known_groups(&info)).await.ok();
+            // Without any broker, an empty list says nothing.
+            let known = known.filter(|_| !info.broker_addr_table.is_empty());
             let is_down = |name: &&String| {
                 known
                     .as_ref()
@@ -325,14 +327,15 @@ impl Loader {
             groups.extend(unlisted.into_iter().filter(is_down).map(|name| (name.clone(), false)));
         }
 
-        for (name, group) in info.broker_addr_table {
-            if route.holder(&name).is_none()
-                && holders(record).any(|holder| *holder == name)
-                && let Some(master) = group.broker_addrs.get(&0)
-            {
+        // A group may have lost its master since `groups` was read.
+        for name in BTreeSet::from_iter(holders(record).filter(|it| route.holder(it).is_none())) {
+            let group = info.broker_addr_table.get(name);
+            if let Some(master) = group.and_then(|group| group.broker_addrs.get(&0)) {
                 let config =
-                    self.outages.ask(&name, self.cluster.topic_config(master, stored)).await;
-                groups.insert(name, matches!(config, Ok(None)));
+                    self.outages.ask(name, self.cluster.topic_config(master, stored)).await;
+                groups.insert(name.clone(), matches!(config, Ok(None)));
+            } else if let Some(has_master) = groups.get_mut(name) {
+                *has_master = false;
             }
         }
         Ok(())
