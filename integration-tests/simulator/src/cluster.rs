@@ -77,6 +77,7 @@ pub(crate) struct Machine {
     /// A retired server stays off.
     pub(crate) is_retired: Cell<bool>,
     pub(crate) clock_ahead_ms: Cell<i64>,
+    has_clock_jumped: Cell<bool>,
     /// The times of the faults that have hit it.
     pub(crate) faults: RefCell<Vec<Range<Duration>>>,
 }
@@ -122,6 +123,11 @@ impl Cluster {
         let has_replica = site == self.sites[0].name && group == FIRST_GROUP;
         let mut involved = self.machines.iter().filter(is_involved);
         has_replica && involved.any(|machine| machine.faults.borrow().iter().any(is_near))
+    }
+
+    pub(crate) fn has_broker_clock_jumped(&self) -> bool {
+        let is_broker = |machine: &&Machine| matches!(machine.server.role, Role::Broker { .. });
+        self.machines.iter().filter(is_broker).any(|machine| machine.has_clock_jumped.get())
     }
 
     /// Holds back all bytes between the servers of different sites. Clients still reach both.
@@ -187,6 +193,7 @@ impl Machine {
             is_stopped: Cell::new(false),
             is_retired: Cell::new(false),
             clock_ahead_ms: Cell::new(0),
+            has_clock_jumped: Cell::new(false),
             faults: RefCell::default(),
         })
     }
@@ -201,6 +208,7 @@ impl Machine {
 
     pub(crate) fn set_clock(&self, ahead_ms: i64) {
         self.clock_ahead_ms.set(ahead_ms);
+        self.has_clock_jumped.update(|has_jumped| has_jumped || ahead_ms != 0);
         simulated_os::set_clock(self.process.get(), ahead_ms);
     }
 }

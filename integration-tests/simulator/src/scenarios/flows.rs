@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::scaling::Scaling;
 use crate::cluster::Site;
-use crate::ledger::Guarantee;
+use crate::ledger::{Guarantee, Order};
 use crate::operator::request;
 use crate::traffic::{self, SOURCE};
 use crate::verdict;
@@ -22,6 +22,7 @@ use crate::world::{Activity, World, create_output};
 pub(super) const COPIES: &str = "copies";
 pub(super) const CHAINS: &str = "chains";
 const WINDOWS: &str = "windows";
+const WINDOWS_DEAD_LETTERS: &str = "FLOW_DLQ_windows";
 const FLOWS: [&str; 3] = [COPIES, CHAINS, WINDOWS];
 
 /// A result of [`CHAINS`]. It names the previous order of its key, so it shows a state that was lost or rolled back.
@@ -49,6 +50,7 @@ pub(super) async fn start(world: Rc<World>) -> Result<Activity> {
     world.expect_in_topic(site, COPIES, Guarantee::ONCE_IN_ORDER);
     check_chains(&world, site);
     check_windows(&world, site);
+    check_late_orders(&world, site);
 
     Ok(Box::pin(async move {
         let operations = async {
@@ -128,5 +130,20 @@ fn check_windows(world: &Rc<World>, site: &Site) {
             verdict::fail(format!("the window of the key {key} at {start} has two results"));
         }
         numbers.into_iter().for_each(|number| world.ledger.arrive(WINDOWS, number));
+    });
+}
+
+/// The watermark of idle queues follows the brokers' clocks, so a jump of such a clock can close windows early.
+fn check_late_orders(world: &Rc<World>, site: &Site) {
+    let world = world.clone();
+    // A retirement copies dead letters to another broker group.
+    let late = RefCell::new(BTreeSet::new());
+    traffic::follow(site, WINDOWS_DEAD_LETTERS, move |Order { number, .. }| {
+        if !world.cluster.has_broker_clock_jumped() {
+            verdict::fail(format!("the windows have made {number} a dead letter"));
+        }
+        if late.borrow_mut().insert(number) {
+            world.ledger.arrive(WINDOWS, number);
+        }
     });
 }
