@@ -455,7 +455,7 @@ impl MessageImport {
                         continue;
                     }
                     Appended::NotTried => {}
-                    Appended::Unanswered(error) | Appended::Unavailable(error) => {
+                    Appended::InDoubt(error) => {
                         return Imported { error: Some(error), ..imported };
                     }
                     Appended::Failed => appends = false,

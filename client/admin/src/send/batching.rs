@@ -79,23 +79,15 @@ pub enum Appended {
     /// All entries are stored, with this [`Sent::status`].
     Stored(&'static str),
     NotTried,
-    /// All entries may be stored.
-    Unanswered(Error),
-    /// The broker takes no messages. It also answers so if it has written the entries, but cannot make them durable.
-    Unavailable(Error),
+    /// All entries may be stored, see [`is_in_doubt`].
+    InDoubt(Error),
     /// Nothing is stored. Ordinary sends find the message that the broker refuses.
     Failed,
 }
 
 impl Appended {
     fn of_error(error: Error) -> Self {
-        if is_unanswered(&error) {
-            Self::Unanswered(error)
-        } else if error.is(ReplyCode::ServiceNotAvailable) {
-            Self::Unavailable(error)
-        } else {
-            Self::Failed
-        }
+        if is_in_doubt(&error) { Self::InDoubt(error) } else { Self::Failed }
     }
 }
 
@@ -236,12 +228,14 @@ pub async fn send<Q>(
     cluster.send_marked(to, "", batch, true, now_ms, marks).await
 }
 
-/// Whether a broker may have received the request.
-pub fn is_unanswered(error: &Error) -> bool {
-    matches!(
+/// Whether a broker may have stored the messages of a failed request. It also answers `SERVICE_NOT_AVAILABLE` if it has
+/// written them, but cannot make them durable.
+pub fn is_in_doubt(error: &Error) -> bool {
+    let is_unanswered = matches!(
         error,
         Error::ClosedWithoutTls(_) | Error::Call(CallError::Closed(_) | CallError::Timeout { .. })
-    )
+    );
+    is_unanswered || error.is(ReplyCode::ServiceNotAvailable)
 }
 
 #[cfg(test)]
@@ -264,7 +258,7 @@ mod tests {
     #[test]
     fn an_append_that_may_be_in_the_log_does_not_count_as_failed() {
         let refused = |code| Appended::of_error(Error::refusal(code, "why"));
-        assert!(matches!(refused(ReplyCode::ServiceNotAvailable), Appended::Unavailable(_)));
+        assert!(matches!(refused(ReplyCode::ServiceNotAvailable), Appended::InDoubt(_)));
         assert!(matches!(refused(ReplyCode::MessageIllegal), Appended::Failed));
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use admin::cluster::{BrokerQueue, Cluster, queues};
 use admin::ordered_queues::OrderedQueues;
 use admin::placement::{Partition, Placement};
-use admin::send::batching::{self, Appended, Batching, is_unanswered};
+use admin::send::batching::{self, Appended, Batching, is_in_doubt};
 use admin::send::{Draft, Marks, NEW_TOPIC_QUEUES, SEND_OK, Sent, has_chosen_partitions, ids};
 use admin::{Error, ErrorKind};
 use anyhow::{Context as _, Result, ensure};
@@ -218,14 +218,14 @@ impl<'c> Producer<'c> {
                 Some(count)
             }
             Appended::NotTried => Some(0),
-            Appended::Unanswered(_) => {
+            Appended::InDoubt(_) => {
                 notice(&format!(
-                    "message {}: an attempt got no answer, so {count} messages may be stored twice",
+                    "message {}: the result of an attempt is unknown, so {count} messages may be stored twice",
                     self.sent + 1
                 ));
                 None
             }
-            Appended::Unavailable(_) | Appended::Failed => None,
+            Appended::Failed => None,
         }
     }
 
@@ -257,7 +257,7 @@ impl<'c> Producer<'c> {
                     }
                     if may_be_stored {
                         notice(&format!(
-                            "{subject}: an attempt got no answer, so {} may be stored twice",
+                            "{subject}: the result of an attempt is unknown, so {} may be stored twice",
                             if batch {
                                 format!("{} messages", messages.len())
                             } else {
@@ -276,7 +276,8 @@ impl<'c> Producer<'c> {
                     })?;
                 }
                 Err(error) if begun.elapsed() < patience(&error, self.is_stream) => {
-                    may_be_stored |= is_unanswered(&error);
+                    // Nothing was sent for a message without a queue.
+                    may_be_stored |= is_in_doubt(&error) && self.locate(&messages[0]).is_ok();
                     // Quotas and moved queues are no outage.
                     if error.kind() == ErrorKind::Unreachable
                         || error.is(ReplyCode::ServiceNotAvailable)
