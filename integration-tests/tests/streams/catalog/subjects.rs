@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use integration_tests::cluster::wait_until;
 use integration_tests::shell::printed;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -67,7 +68,11 @@ fn protobuf_files_are_saved_with_their_imports_compared_and_deleted() {
     );
     let listed = api.shell.json("schema list --all");
     assert_eq!(lines(&listed, &["name", "version"]), ["money.proto 1", "orders-value 2"]);
-    assert!(!ok(&api, "event catalog list", "").contains("money.proto"));
+    ok(&api, "schema create --subject uploaded.proto -f -", &record(&["id"]));
+    let types = wait_until("the type", || {
+        Some(ok(&api, "event catalog list", "")).filter(|types| types.contains("uploaded.proto"))
+    });
+    assert!(!types.contains("money.proto"), "{types}");
     assert!(
         ok(&api, "schema diff --subject orders-value", "").contains("\n+ string note = 2;\n  }")
     );

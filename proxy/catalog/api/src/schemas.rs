@@ -41,7 +41,7 @@ pub(crate) fn assemble(formats: &Formats, mut inputs: Inputs) -> Catalog {
         match Place::of(&it.name) {
             Place::Tag { topic, tag } => Some((Channel::Topic(topic.to_owned()), tag.to_owned())),
             // An imported file is a subject of the default bus, but no producer sends it as a type.
-            _ if it.name.ends_with(".proto") => None,
+            _ if is_imported_file(registry, it) => None,
             _ => it.event_type().map(|(bus, kind)| (Channel::Bus(bus.to_owned()), kind.to_owned())),
         }
     });
@@ -67,4 +67,11 @@ pub(crate) fn assemble(formats: &Formats, mut inputs: Inputs) -> Catalog {
             ..schema.clone()
         })
     })
+}
+
+/// Both conditions are needed: a type can have such a name, and another schema can refer to that of a type.
+fn is_imported_file(registry: &Registry, subject: &Subject) -> bool {
+    let Subject { name, versions, .. } = subject;
+    name.ends_with(".proto")
+        && versions.iter().any(|version| !registry.referrers(name, version).is_empty())
 }
