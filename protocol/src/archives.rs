@@ -154,10 +154,11 @@ pub fn stored_ms(record: &Record<'_>) -> i64 {
     origin(record, STORED_MS).and_then(|it| it.parse().ok()).unwrap_or(record.store_timestamp)
 }
 
-/// What a scan needs to divide a reply into records, and to order them.
+/// What a reader needs to divide a reply into records, and to order them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordPlace {
     pub queue_offset: i64,
+    pub store_timestamp: i64,
     /// See [`stored_ms`].
     pub stored_ms: i64,
     pub bytes: usize,
@@ -173,7 +174,7 @@ impl RecordPlace {
         } else {
             store_timestamp
         };
-        Ok(Self { queue_offset, stored_ms, bytes })
+        Ok(Self { queue_offset, store_timestamp, stored_ms, bytes })
     }
 }
 

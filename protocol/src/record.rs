@@ -324,23 +324,6 @@ pub fn peek(bytes: &[u8]) -> Result<usize, RecordError> {
     Ok(size)
 }
 
-/// The fields by which a reader passes a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
-    pub size: usize,
-    pub queue_offset: i64,
-    pub store_timestamp: i64,
-}
-
-/// Reads the head of the record at the start of `bytes`. It checks no more than [`peek`] does.
-pub fn head(bytes: &[u8]) -> Result<Head, RecordError> {
-    let size = peek(bytes)?;
-    let long = |at: usize| i64::from_be_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-    let flags = word(bytes, at::SYS_FLAG).cast_signed();
-    let store_timestamp = long(at::store_timestamp(flags));
-    Ok(Head { size, queue_offset: long(at::QUEUE_OFFSET), store_timestamp })
-}
-
 /// The eight bytes that declare the rest of a file, `remaining` bytes, unused.
 pub fn blank(remaining: u32) -> [u8; BLANK_BYTES] {
     let mut bytes = [0; BLANK_BYTES];
@@ -499,8 +482,11 @@ mod tests {
             let (decoded, total) = Record::decode(&bytes).unwrap();
             assert_eq!((&decoded, total), (&record, size));
             assert_eq!(decoded.check_body(), Ok(()));
-            let Record { queue_offset, store_timestamp, .. } = record;
-            assert_eq!(head(&bytes), Ok(Head { size, queue_offset, store_timestamp }));
+            let place = crate::archives::RecordPlace::of(&bytes).unwrap();
+            assert_eq!(
+                (place.bytes, place.queue_offset, place.store_timestamp),
+                (size, record.queue_offset, record.store_timestamp)
+            );
         }
     }
 

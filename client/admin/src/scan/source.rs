@@ -59,7 +59,7 @@ impl StoredRecord {
         let mut records = Vec::new();
         let mut at = 0;
         while at < reply.len() {
-            let RecordPlace { queue_offset: offset, stored_ms, bytes } =
+            let RecordPlace { queue_offset: offset, stored_ms, bytes, .. } =
                 RecordPlace::of(&reply[at..])?;
             records.push(Self { offset, stored_ms, bytes: reply.slice(at..at + bytes) });
             at += bytes;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use backend::{Failed, PullResult};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
+use protocol::archives::RecordPlace;
 use protocol::properties;
-use protocol::record::{self, Record};
+use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::workers::give_way_in_bulk;
@@ -347,9 +348,9 @@ impl Backlog {
         loop {
             let pulled = self.0.front_mut()?;
             let position = &mut work.positions[pulled.input];
-            if let Ok(head) = record::head(&pulled.read.records) {
-                position.pass(head.queue_offset, head.store_timestamp);
-                return Some(pulled.read.records.split_to(head.size));
+            if let Ok(place) = RecordPlace::of(&pulled.read.records) {
+                position.pass(place.queue_offset, place.store_timestamp);
+                return Some(pulled.read.records.split_to(place.bytes));
             }
 
             let pulled = self.0.pop_front()?;
