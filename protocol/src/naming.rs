@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::attributes::{KAFKA_ID, KAFKA_NAME};
-use crate::kafka;
 use crate::name::{self, DEAD_LETTER_PREFIX, NameError, RETRY_PREFIX};
+use crate::{internal, kafka};
 
 /// The length limit of a topic's name in Kafka.
 pub const KAFKA_TOPIC_BYTES_MAX: usize = 249;
@@ -65,6 +65,15 @@ impl Name {
             Err(_) => kafka::stored_group(written),
         };
         Ok(Self { written: written.to_owned(), stored })
+    }
+
+    /// Parses the name of a topic that Kafka's clients may use. Of the internal topics, they see only dead letters.
+    pub fn kafka_topic(written: &str) -> Option<Self> {
+        let is_open = |name: &Self| {
+            written.starts_with(KAFKA_DEAD_LETTER_PREFIX)
+                || internal::contents(&name.stored).is_none()
+        };
+        Self::topic(written).ok().filter(|name| is_kafka_topic(written) && is_open(name))
     }
 
     /// The name of an existing topic. It is the Kafka name if the topic was created under that name, or if a Kafka
@@ -132,6 +141,15 @@ impl fmt::Display for Name {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(&self.written)
     }
+}
+
+/// The Kafka name that leads to a stored topic, if there is one. `original` is its name before any shortening.
+pub fn kafka_name_of(topic: &str, original: Option<&String>) -> Option<String> {
+    let leads_here = |written: &String| {
+        Name::kafka_topic(written)
+            .is_some_and(|name| name.stored == topic || name.bus_topic().as_deref() == Some(topic))
+    };
+    original.cloned().into_iter().chain([kafka::kafka_name(topic)]).find(leads_here)
 }
 
 /// Whether Kafka allows a topic to have this name.

@@ -44,7 +44,7 @@ use crate::update::{
 };
 use crate::{names, validate};
 pub use access::Access;
-pub use partitions::KafkaTopic;
+pub use partitions::{KafkaTopic, new_record};
 use review::Review;
 use unused::{UnusedTopic, changes_compaction};
 use waiting::Waiting;

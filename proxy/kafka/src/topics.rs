@@ -14,6 +14,7 @@ use kafka_core::topics::{Topic, names, table};
 use protocol::attributes::KAFKA_NAME;
 use protocol::body::TopicConfig;
 use protocol::kafka::TopicRecord;
+use protocol::naming::kafka_name_of;
 use worker::ConfigStore;
 
 use crate::survey::Survey;
@@ -35,7 +36,7 @@ impl Topics {
     }
 
     pub(crate) fn kafka_name(&self, stored: &str) -> Option<String> {
-        names::of_stored(stored, self.loader.record(stored).map(|record| record.name).as_ref())
+        kafka_name_of(stored, self.loader.record(stored).map(|record| record.name).as_ref())
     }
 
     /// The Kafka names of the topics that have a record. Some of them may have been deleted.
@@ -74,7 +75,7 @@ impl Topics {
                 continue;
             }
             for (stored, config) in table?.topic_config_table {
-                let name = names::of_stored(&stored, config.attributes.get(KAFKA_NAME));
+                let name = kafka_name_of(&stored, config.attributes.get(KAFKA_NAME));
                 if let Some(name) =
                     name.filter(|_| !is_internal(&info, &stored) && !is_lite(&config))
                 {

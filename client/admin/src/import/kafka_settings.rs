@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
-use protocol::body::{TopicConfig, TopicRouteData};
+use protocol::attributes::{KAFKA_ID, MESSAGE_TYPE};
+use protocol::body::TopicConfig;
 use protocol::java_properties;
-use protocol::kafka::placement::derived_id;
-use protocol::kafka::{TopicRecord, kafka_name};
+use protocol::kafka::TopicRecord;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::{clock, pool};
@@ -24,7 +23,7 @@ use crate::setup::{Setup, Topic};
 use crate::topics::kafka_capabilities::Group;
 use crate::topics::kafka_keys;
 use crate::topics::kafka_settings::{Settings, given, only_recorded};
-use crate::topics::partitions::first_record;
+use crate::topics::partitions::{first_record, new_record};
 use crate::update::put_topic;
 use crate::validate;
 
@@ -178,7 +177,11 @@ async fn save(cluster: &Cluster, topic: &str, wanted: &Settings) -> Result<(), E
     let ids = Vec::from_iter(copies.iter().filter_map(|copy| copy.1.attributes.get(KAFKA_ID)));
     let mut record = match stored {
         Some(record) if ids.contains(&&record.id) => record,
-        previous => Box::pin(new_record(cluster, config, &route, previous.as_ref())).await?,
+        previous => TopicRecord {
+            former: Box::pin(predecessor(cluster, topic, previous.is_some())).await?,
+            partitions: first_record(&route).partitions,
+            ..new_record(config, previous.as_ref())
+        },
     };
     for (address, config) in &copies {
         if config.attributes.get(KAFKA_ID) != Some(&record.id) {
@@ -193,28 +196,18 @@ async fn save(cluster: &Cluster, topic: &str, wanted: &Settings) -> Result<(), E
     entry.save(serde_json::json!(record)).await
 }
 
-/// The record that a proxy would make when a Kafka client first uses the topic. `previous` is that of a deleted topic.
-async fn new_record(
+/// [`TopicRecord::former`] for a new record. The producers of a deleted topic with this name continue with their
+/// sequence numbers.
+async fn predecessor(
     cluster: &Cluster,
-    config: &TopicConfig,
-    route: &TopicRouteData,
-    previous: Option<&TopicRecord>,
-) -> Result<TopicRecord, Error> {
-    let TopicConfig { topic_name: topic, attributes, .. } = config;
-    // The producers of a deleted topic with this name continue with their sequence numbers.
-    let deleted_ms = match previous {
-        Some(_) => Some(clock::now_ms()),
-        None => {
-            let deletion = Entry::read(cluster, format!("deleted/{topic}")).await?;
-            deletion.and_then(|entry| entry.value.as_i64())
-        }
+    topic: &str,
+    has_record: bool,
+) -> Result<BTreeMap<String, i64>, Error> {
+    let deleted_ms = if has_record {
+        Some(clock::now_ms())
+    } else {
+        let deletion = Entry::read(cluster, format!("deleted/{topic}")).await?;
+        deletion.and_then(|entry| entry.value.as_i64())
     };
-
-    let derived = derived_id(topic, previous.map_or("", |record| record.id.as_str()));
-    Ok(TopicRecord {
-        id: attributes.get(KAFKA_ID).cloned().unwrap_or(derived),
-        name: attributes.get(KAFKA_NAME).cloned().unwrap_or_else(|| kafka_name(topic)),
-        former: BTreeMap::from_iter(deleted_ms.map(|at_ms| (String::new(), at_ms))),
-        ..first_record(route)
-    })
+    Ok(BTreeMap::from_iter(deleted_ms.map(|at_ms| (String::new(), at_ms))))
 }

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME};
 use protocol::body::{TopicConfig, TopicRouteData};
 use protocol::kafka::TopicRecord;
-use protocol::naming::Name;
+use protocol::kafka::placement::derived_id;
+use protocol::naming::{Name, kafka_name_of};
 use protocol::retention::Retention;
 
 use super::kafka_settings::{self, POLICY, RETENTION, Settings};
@@ -69,6 +70,18 @@ impl KafkaTopic {
 async fn stored_record(cluster: &Cluster, topic: &str, id: &str) -> Option<TopicRecord> {
     let value = Entry::read(cluster, format!("topic/{topic}")).await.ok()??.value;
     serde_json::from_value::<TopicRecord>(value).ok().filter(|record| record.id == id)
+}
+
+/// The record, without partitions, for a topic that no Kafka client has used. `previous` is that of a deleted topic.
+pub fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicRecord {
+    let TopicConfig { topic_name: stored, attributes, .. } = config;
+    // Attributes cannot be set conditionally, so writers that race must arrive at the same id.
+    let derived = derived_id(stored, previous.map_or("", |record| record.id.as_str()));
+    TopicRecord {
+        id: attributes.get(KAFKA_ID).cloned().unwrap_or(derived),
+        name: kafka_name_of(stored, attributes.get(KAFKA_NAME)).unwrap_or_default(),
+        ..TopicRecord::default()
+    }
 }
 
 /// The partitions that a topic gets when a Kafka client first uses it.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use admin::cluster::{Cluster, body};
 use admin::query::is_internal;
 use admin::scope::Scope;
+use admin::topics::new_record;
 use admin::update::put_topic;
 use backend::route::Route;
 use futures_util::future::BoxFuture;
@@ -17,10 +18,9 @@ use kafka_core::outages::Outages;
 use kafka_core::topics::table::{Groups, State, Topic, follow};
 use kafka_core::topics::{TopicSource, names};
 use kafka_protocol::error::ResponseError;
-use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
+use protocol::attributes::{KAFKA_ID, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::GroupStatus;
-use protocol::kafka::placement::derived_id;
 use protocol::kafka::{CONFIG_TOPIC, HEIR_PREFIX, TopicRecord, producer_state};
 use protocol::request::RequestCode;
 use remoting::clock;
@@ -442,19 +442,6 @@ enum Loaded {
     Unknown(Refusal),
     /// Another proxy has changed the record.
     Conflict,
-}
-
-/// The record for a topic that a Kafka client has not used before.
-fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicRecord {
-    let stored = &config.topic_name;
-    let attributes = &config.attributes;
-    // Attributes cannot be set conditionally, so proxies that race must arrive at the same id.
-    let derived = derived_id(stored, previous.map_or("", |record| &record.id));
-    TopicRecord {
-        id: attributes.get(KAFKA_ID).cloned().unwrap_or(derived),
-        name: names::of_stored(stored, attributes.get(KAFKA_NAME)).unwrap_or_default(),
-        ..TopicRecord::default()
-    }
 }
 
 /// A group without a master may have the topic, or queues of it.

@@ -2,7 +2,6 @@
 
 use kafka_protocol::error::ResponseError;
 use protocol::naming::{KAFKA_DEAD_LETTER_PREFIX, KAFKA_TOPIC_BYTES_MAX, Name, is_kafka_topic};
-use protocol::{internal, kafka};
 
 use crate::error::Refusal;
 
@@ -17,9 +16,7 @@ pub fn stored(name: &str) -> Result<(String, Option<String>), Refusal> {
         ));
     }
 
-    let is_open =
-        |parsed: &Name| is_read_only(name) || internal::contents(parsed.stored()).is_none();
-    let Some(parsed) = Name::topic(name).ok().filter(is_open) else {
+    let Some(parsed) = Name::kafka_topic(name) else {
         return invalid(format!("the name `{name}` is reserved for an internal topic"));
     };
     Ok((parsed.stored().to_owned(), parsed.bus_topic()))
@@ -36,13 +33,4 @@ pub fn check_writable(name: &str) -> Result<(), Refusal> {
         return Err(Refusal::new(ResponseError::PolicyViolation, message));
     }
     Ok(())
-}
-
-/// The Kafka name that leads to a stored topic, if there is one. `original` is its name before any
-/// shortening.
-pub fn of_stored(topic: &str, original: Option<&String>) -> Option<String> {
-    let leads_here = |name: &String| {
-        stored(name).is_ok_and(|(first, other)| first == topic || other.as_deref() == Some(topic))
-    };
-    original.cloned().into_iter().chain([kafka::kafka_name(topic)]).find(leads_here)
 }
