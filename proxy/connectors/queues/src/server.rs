@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use connector::{Address, Context, Dialer, Finding, Settings, SinkError, SourceError};
+use connector::{Address, Context, Dialer, Finding, Reading, Settings, SinkError, SourceError};
 use events::rule::Invalid;
 
 use crate::wire::Wire;
@@ -84,4 +84,14 @@ pub(crate) fn gap(what: &str) -> SinkError {
     SinkError::retryable(format!(
         "{what}; to continue without the missing events, set `onGap: skip` or reset the flow"
     ))
+}
+
+/// Fails at a gap in a stream, unless the flow skips gaps.
+pub(crate) fn skip_gap(reading: &Reading, stream: &str, what: &str) -> Result<(), SinkError> {
+    let what = format!("the stream `{stream}` {what}");
+    if !reading.skips_gaps {
+        return Err(gap(&what));
+    }
+    tracing::warn!("{what}; the flow continues");
+    Ok(())
 }

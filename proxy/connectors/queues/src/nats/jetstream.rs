@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::client::{self, Client, Incoming, Received};
 use super::position::{Position, StreamInfo};
 use crate::message::Message;
-use crate::server::gap;
+use crate::server::{gap, skip_gap};
 use crate::subscription::PING_INTERVAL;
 use crate::wire::{Wire, malformed};
 
@@ -150,16 +150,7 @@ impl Reader<'_> {
         let sees_deletions = self.subject.is_none() && !is_old;
         let deletion = position.deletion(next, info).filter(|_| sees_deletions);
         let missing = deletion.or_else(|| position.gap(next, info));
-        missing.map_or(Ok(()), |what| self.skip(reading, &what))
-    }
-
-    fn skip(&self, reading: &Reading, what: &str) -> Result<(), SinkError> {
-        let what = format!("the stream `{}` {what}", self.stream);
-        if !reading.skips_gaps {
-            return Err(gap(&what));
-        }
-        tracing::warn!("{what}; the flow continues");
-        Ok(())
+        missing.map_or(Ok(()), |what| skip_gap(reading, self.stream, &what))
     }
 
     fn start(&self, reading: &Reading, info: &StreamInfo) -> Result<Position, SinkError> {
@@ -170,7 +161,9 @@ impl Reader<'_> {
             None => Position::before_first(info),
         };
         match position.replacement(info).or_else(|| position.gap(u64::MAX, info)) {
-            Some(what) => self.skip(reading, &what).map(|()| Position::before_first(info)),
+            Some(what) => {
+                skip_gap(reading, self.stream, &what).map(|()| Position::before_first(info))
+            }
             None => Ok(position),
         }
     }

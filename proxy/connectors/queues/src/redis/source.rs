@@ -16,7 +16,7 @@ use remoting::clock;
 use super::client::{Client, SCHEMES, failure};
 use super::position::{EntryId, Position, StreamInfo};
 use crate::message::{Message, text_pair};
-use crate::server::{Server, gap};
+use crate::server::{Server, gap, skip_gap};
 use crate::wire::malformed;
 
 /// The longest wait for a new entry, after which the stream is examined again.
@@ -65,7 +65,7 @@ impl StreamSource {
         loop {
             let (entries, info) = self.fetch(&mut client, position.id, count).await?;
             if let Some(what) = info.gap(position) {
-                self.skip(&reading, &what)?;
+                skip_gap(&reading, &self.stream, &what)?;
                 position = info.start();
                 continue;
             }
@@ -81,7 +81,7 @@ impl StreamSource {
             let is_at_end = received < count || position.id == info.end.id;
             if is_at_end {
                 if let Some(what) = info.deletion(position) {
-                    self.skip(&reading, &what)?;
+                    skip_gap(&reading, &self.stream, &what)?;
                 }
                 position = info.end;
             }
@@ -99,15 +99,6 @@ impl StreamSource {
                 client.call(wait.arg(&self.stream).arg(position.id.to_string())).await?;
             }
         }
-    }
-
-    fn skip(&self, reading: &Reading, what: &str) -> Result<(), SinkError> {
-        let what = format!("the stream `{}` {what}", self.stream);
-        if !reading.skips_gaps {
-            return Err(gap(&what));
-        }
-        tracing::warn!("{what}; the flow continues");
-        Ok(())
     }
 
     /// With `start: latest`, this walks back from the end to the time at which the flow was created.
