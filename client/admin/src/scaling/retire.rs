@@ -51,6 +51,8 @@ pub struct RetirePlan {
     pub target: String,
     pub has_begun: bool,
     pub hazards: Vec<Hazard>,
+    /// The result of [`Self::obstacles`], if the hazards have needed it.
+    first_obstacles: Option<RetireReport>,
     options: RetireOptions,
     admin: Admin,
     cluster: Cluster,
@@ -125,22 +127,27 @@ impl Admin {
             broker,
             target,
             has_begun: earlier.is_some(),
+            first_obstacles: None,
             options,
             admin: self.clone(),
             cluster,
         };
         if !plan.has_begun && !plan.options.cancel {
-            let left = Box::pin(plan.obstacles()).await?.left_behind;
-            plan.hazards.extend(left_behind::hazard(&plan.broker, &left));
+            let obstacles = Box::pin(plan.obstacles()).await?;
+            plan.hazards.extend(left_behind::hazard(&plan.broker, &obstacles.left_behind));
+            plan.first_obstacles = Some(obstacles);
         }
         Ok(plan)
     }
 }
 
 impl RetirePlan {
-    /// Lists what depends on the group now. It changes nothing.
+    /// Lists what depends on the group before the plan is advanced. It changes nothing.
     pub async fn report(&self) -> Result<RetireReport, Error> {
-        let mut report = self.obstacles().await?;
+        let mut report = match &self.first_obstacles {
+            Some(report) => report.clone(),
+            None => self.obstacles().await?,
+        };
         let mut rows = Rows::default();
         let mover = self.round().await?.mover;
         for topic in Box::pin(retained::topics(&mover)).await?.into_keys() {
