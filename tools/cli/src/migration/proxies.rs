@@ -1,8 +1,9 @@
 //! Guards the changes of rules through a proxy of release 0.5.0, which drops their waiting events without a question.
 
 use anyhow::Result;
+use api_types::lists::Page;
 use protocol::level::{Feature, Level, SUPPORTED_HEADER};
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
 
 use crate::events::http::Endpoint;
 use crate::terminal;
@@ -23,8 +24,10 @@ pub(crate) fn confirm_uncounted_losses(endpoint: &Endpoint<'_>, rules: &str) -> 
             let header = response.headers().get(SUPPORTED_HEADER);
             let supported = header.and_then(|value| value.to_str().ok()?.parse::<Level>().ok());
             let is_found = response.status().is_success();
-            let body: Value = serde_json::from_reader(response).unwrap_or_default();
-            Ok((supported.unwrap_or_default(), is_found && body["items"] != json!([])))
+            // The response for a single rule is no page.
+            let page = serde_json::from_reader::<_, Page<IgnoredAny>>(response);
+            let is_empty = page.is_ok_and(|page| page.items.is_empty());
+            Ok((supported.unwrap_or_default(), is_found && !is_empty))
         })?;
     if supported.allows(Feature::CountedWaitingEvents) {
         return Ok(true);
