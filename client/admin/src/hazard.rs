@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::error::{Error, ErrorKind, MissingBroker};
+use crate::inspector::TopicUser;
 use crate::masters;
 use crate::query::is_internal;
 use crate::text::counted;
@@ -100,6 +101,10 @@ pub enum Hazard {
         topic: String,
         kind: &'static str,
         name: String,
+    },
+    /// A topic that these rules, flows and mirrors use is deleted.
+    TopicInUse {
+        users: Vec<TopicUser>,
     },
     /// Each loss, here and in the next two variants, names an archive and counts its events.
     EmptiedArchives {
@@ -274,6 +279,8 @@ impl Hazard {
                 format!("discard {contents}, because {topic} is a system topic")),
             Self::StateInUse { topic, kind, name } => ("discardsState", Refusal,
                 format!("discard the state that the {kind} `{name}` keeps in {topic}; first run `ferromq {kind} delete {name}`")),
+            Self::TopicInUse { users } => ("deletesUsedTopic", Confirmation,
+                format!("take the topic away from {}", listed(&Vec::from_iter(users.iter().map(|user| user.title.clone())), ", "))),
             Self::EmptiedArchives { losses } => ("emptiesArchives", Confirmation, listed(losses, ", ")),
             Self::HiddenArchivedEvents { losses } => ("hidesArchivedEvents", Confirmation,
                 format!("hide {}", listed(losses, ", "))),

@@ -45,6 +45,16 @@ pub trait Inspector: Debug + Sync {
         Ok(Vec::new())
     }
 
+    /// The definitions that read or write a topic of this cluster. `buses` are those that have this topic.
+    fn topic_users(
+        &self,
+        _stored: &Definitions,
+        _topic: &str,
+        _buses: &BTreeSet<String>,
+    ) -> Result<Vec<TopicUser>, Error> {
+        Ok(Vec::new())
+    }
+
     /// Describes the copies in these topics that the feature would not make again.
     fn copies<'a>(
         &self,
@@ -63,6 +73,15 @@ pub struct StateUser {
     pub topic: String,
     pub kind: &'static str,
     pub name: String,
+}
+
+/// A rule, flow or mirror that reads or writes a topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicUser {
+    /// A noun phrase that names it.
+    pub title: String,
+    /// The resource whose permissions decide who may see the title. Everyone may see a title without one.
+    pub resource: Option<(auth::Kind, String)>,
 }
 
 /// The inspectors of all features.
@@ -86,6 +105,17 @@ impl Inspectors {
             buses.append(&mut inspector.buses(stored)?);
         }
         Ok(buses)
+    }
+
+    /// The names of the buses that have this topic.
+    pub(crate) fn buses_of(
+        &self,
+        stored: &Definitions,
+        topic: &str,
+    ) -> Result<BTreeSet<String>, Error> {
+        let mut buses = self.buses(stored)?;
+        buses.retain(|_, of_bus| of_bus == topic);
+        Ok(buses.into_keys().collect())
     }
 
     pub(crate) fn archives(&self, stored: &Definitions) -> Result<Vec<Archive>, Error> {

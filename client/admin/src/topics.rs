@@ -9,6 +9,7 @@ pub(crate) mod partitions;
 pub mod receivers;
 pub(crate) mod review;
 pub mod unused;
+mod users;
 pub mod waiting;
 pub(crate) mod window;
 
@@ -353,6 +354,7 @@ impl Admin {
         let names = groups.iter().cloned().collect();
         let popped = Box::pin(waiting::unacknowledged(&self.cluster, &masters, topic, names)).await;
         hazards.extend(Hazard::of_unacknowledged(&popped));
+        hazards.extend(Box::pin(users::hazard(self, &info, &masters, topic)).await);
         Ok(TopicDeletion {
             waiting,
             hazards,

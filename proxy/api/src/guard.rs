@@ -1,6 +1,7 @@
 //! Turns the hazards of a plan into status 409 or 503.
 
 use admin::hazard::{Hazard, Severity, Summary};
+use admin::inspector::TopicUser;
 use admin::masters::MissingBroker;
 use auth::Kind;
 use schemars::JsonSchema;
@@ -97,6 +98,16 @@ fn visible(caller: &Caller, mut hazard: Hazard) -> Hazard {
             if caller.sight().is_team() =>
         {
             *places = vec!["an administrator sees the mirrors".to_owned()];
+        }
+        Hazard::TopicInUse { users } => {
+            let count = users.len();
+            users.retain(|user| {
+                user.resource.as_ref().is_none_or(|(kind, name)| caller.may(*kind, name, LIST))
+            });
+            if users.len() < count {
+                let title = "definitions that you may not see".to_owned();
+                users.push(TopicUser { title, resource: None });
+            }
         }
         Hazard::OpenTransactions { ids, .. } if caller.sight().is_team() => {
             *ids = vec![format!("{} in all", ids.len())];

@@ -115,6 +115,23 @@ impl Outline {
     }
 }
 
+/// Whether a source or a target names this topic of this cluster, or one of its `buses`. Unlike an [`Outline`], it
+/// ignores the topics of other systems and computed names.
+pub fn endpoint_uses(endpoint: &Value, topic: &str, buses: &BTreeSet<String>) -> bool {
+    let config = &endpoint["config"];
+    match endpoint["type"].as_str() {
+        Some("bus") => names(&config["bus"]).any(|bus| buses.contains(&bus)),
+        Some("rocketmq") => config["nameserver"].is_null() && names_topic(&config["topic"], topic),
+        _ => false,
+    }
+}
+
+/// Whether a field has a name that can stand for this stored topic.
+pub fn names_topic(field: &Value, topic: &str) -> bool {
+    let mut parsed = names(field).filter_map(|written| Name::topic(&written).ok());
+    parsed.any(|name| name.stored() == topic || name.bus_topic().as_deref() == Some(topic))
+}
+
 /// The items of a list; none for another value.
 pub fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
@@ -160,6 +177,23 @@ mod tests {
         let source = json!({"from": {"topic": ["a.t"], "group": "a.g"}});
         let found = references(Outline::add_topics_and_groups, &source);
         assert_eq!(found, "group:a%g topic:a%t topic:a|t");
+    }
+
+    #[test]
+    fn an_endpoint_uses_only_the_topics_that_it_names_in_this_cluster() {
+        let buses = BTreeSet::from(["shop".to_owned()]);
+        for (kind, config, is_used) in [
+            ("rocketmq", json!({"topic": ["other", "a.t"]}), true),
+            ("rocketmq", json!({"topic": {"form": "CONSTANT", "value": "a%t"}}), true),
+            ("bus", json!({"bus": "shop"}), true),
+            ("bus", json!({"bus": "other"}), false),
+            ("rocketmq", json!({"topic": "$.data.topic"}), false),
+            ("rocketmq", json!({"topic": "a.t", "nameserver": "other:9876"}), false),
+            ("kafka", json!({"topic": "a.t"}), false),
+        ] {
+            let endpoint = json!({"type": kind, "config": config});
+            assert_eq!(endpoint_uses(&endpoint, "a%t", &buses), is_used, "{endpoint}");
+        }
     }
 
     #[test]

@@ -1,13 +1,15 @@
-//! Describes the stored buses and archives for the plans of administrative changes.
+//! Describes the stored buses, rules and archives for the plans of administrative changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin::Error;
 use admin::archives::Archive;
-use admin::inspector::Inspector;
+use admin::inspector::{Inspector, TopicUser};
 use admin::stored::{Definitions, Stored};
 use definitions::keys::ARCHIVE;
+use definitions::kind::{endpoint_uses, items};
 use events::rule::{Bus, DEFAULT_BUS};
+use serde_json::Value;
 
 use crate::migration;
 
@@ -40,5 +42,27 @@ impl Inspector for Inspection {
             });
         }
         Ok(archives)
+    }
+
+    fn topic_users(
+        &self,
+        stored: &Definitions,
+        topic: &str,
+        buses: &BTreeSet<String>,
+    ) -> Result<Vec<TopicUser>, Error> {
+        let kind = "rule";
+        let mut users = Vec::new();
+        for Stored::<Value> { record, .. } in stored.of_kind(kind)? {
+            let bus = record["bus"].as_str().unwrap_or(DEFAULT_BUS);
+            let targets = items(&record["targets"]);
+            if buses.contains(bus)
+                || targets.iter().any(|target| endpoint_uses(target, topic, buses))
+            {
+                let name = format!("{bus}/{}", record["name"].as_str().unwrap_or_default());
+                let title = format!("the {kind} `{name}`");
+                users.push(TopicUser { title, resource: Some((api::Kind::Rule, name)) });
+            }
+        }
+        Ok(users)
     }
 }

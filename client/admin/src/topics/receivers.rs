@@ -29,9 +29,7 @@ impl Admin {
             readers.extend(reading.map(|it| format!("the {}", mirrors::title(it))));
         }
         let stored = Definitions::read(cluster, &cluster.info().await?).await?;
-        let mut buses = self.inspectors.buses(&stored)?;
-        buses.retain(|_, of_bus| of_bus == topic);
-        let buses = BTreeSet::from_iter(buses.into_keys());
+        let buses = self.inspectors.buses_of(&stored, topic)?;
         readers.extend(buses.iter().map(|it| format!("the rules of the bus `{it}`")));
         let archives =
             self.inspectors.archives(&stored)?.into_iter().filter(|it| it.bus_topic == topic);

@@ -40,6 +40,7 @@ const CASES: [(Step, &[Case]); 7] = [
         ("topic update shop --access write", "PUT topics/shop", r#"{"access": "write"}"#, "hidesMessages hidesArchivedEvents"),
         ("topic purge shop", "POST topics/shop/purge", "null", "emptiesArchives"),
         ("topic delete shop", "DELETE topics/shop", "null", "emptiesArchives"),
+        ("topic delete input", "DELETE topics/input", "null", "deletesUsedTopic"),
         ("group update FLOW_GROUP_once --enabled false", "POST groups/FLOW_GROUP_once/pause", "null", "systemObject"),
         ("group delete FLOW_GROUP_once", "DELETE groups/FLOW_GROUP_once", "null", "systemObject"),
         ("group reset FLOW_GROUP_once -t orders --to end", "POST groups/FLOW_GROUP_once/reset", r#"{"topic": "orders", "to": "end"}"#, "systemObject"),
@@ -49,11 +50,11 @@ const CASES: [(Step, &[Case]); 7] = [
         ("cluster broker resume a", "POST brokers/a/resume", "null", "reroutesOrderKeys"),
         ("cluster broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
     ]),
-    (register_mirror, &[("topic delete steps", "DELETE topics/steps", "null", "losesUncopiedMessages")]),
+    (register_mirror, &[("topic delete steps", "DELETE topics/steps", "null", "losesUncopiedMessages deletesUsedTopic")]),
     (add_waiting_messages, &[
         ("topic delete later", "DELETE topics/later", "null", "orphansMessages discardsRetries"),
     ]),
-    (add_mirror_with_copies, &[("topic delete input", "DELETE topics/input", "null", "removesCopies")]),
+    (add_mirror_with_copies, &[("topic delete input", "DELETE topics/input", "null", "removesCopies deletesUsedTopic")]),
     (damage_definitions, &[("topic delete idle", "DELETE topics/idle", "null", "mayEmptyArchives")]),
     (add_group_without_master, &[
         ("topic update idle --access read", "PUT topics/idle", r#"{"access": "read"}"#, "missesMasters"),
@@ -84,6 +85,38 @@ fn both_entrances_find_the_same_hazards() {
     assert_has(topic("steps"), json!({"queues": 2, "brokers": ["a"]}));
     assert_has(topic("orders"), json!({"queues": 2, "kind": "normal"}));
     assert_has(topic(&state), json!({"access": "read-write"}));
+}
+
+#[test]
+fn the_deletion_of_a_topic_names_the_rules_and_flows_that_use_it() {
+    let shop = Shop::start(&["a"], &[]);
+    let endpoint = |topic: &str| json!({"type": "rocketmq", "config": {"topic": topic}});
+    let targets = json!([{"name": "out", "type": "rocketmq", "config": {"topic": "output"}}]);
+    for (path, body) in [
+        ("topics/input", json!({})),
+        ("topics/output", json!({})),
+        ("topics/shop", json!({})),
+        ("buses/shop", json!({})),
+        ("buses/shop/rules/all", json!({"targets": targets})),
+        ("flows/copy", json!({"source": endpoint("input"), "targets": targets})),
+    ] {
+        shop.api.send("PUT", &format!("/v1/{path}"), &body).ok();
+    }
+
+    for (topic, users) in [
+        ("input", "the flow `copy`"),
+        ("shop", "the rule `shop/all`"),
+        ("output", "the flow `copy`, the rule `shop/all`"),
+    ] {
+        let question = format!("take the topic away from {users}; add --yes");
+        wait_until(&question, || {
+            let output = run(&shop, &format!("topic delete {topic}"));
+            String::from_utf8_lossy(&output.stderr).contains(&question)
+        });
+        let path = format!("/v1/topics/{topic}");
+        shop.api.send("DELETE", &path, &Value::Null).error(409, "deletesUsedTopic");
+    }
+    shop.api.send("DELETE", "/v1/topics/output?force=true", &Value::Null).ok();
 }
 
 fn check(shop: &Shop, line: &str, request: &str, body: &Value, kinds: &str) {

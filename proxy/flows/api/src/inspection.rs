@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use admin::Error;
-use admin::inspector::{Inspector, StateUser};
+use admin::inspector::{Inspector, StateUser, TopicUser};
 use admin::stored::{Definitions, Stored};
+use definitions::kind::{endpoint_uses, items, names_topic};
 use flow_runner::names;
 use protocol::naming::Name;
 use serde_json::Value;
@@ -44,6 +45,31 @@ impl Inspector for Inspection {
         }
         Ok(readers)
     }
+
+    fn topic_users(
+        &self,
+        stored: &Definitions,
+        topic: &str,
+        buses: &BTreeSet<String>,
+    ) -> Result<Vec<TopicUser>, Error> {
+        let mut users = Vec::new();
+        for Stored::<Record> { name, record, .. } in stored.of_kind(KIND)? {
+            if uses(&record, topic, buses) {
+                let title = format!("the flow `{name}`");
+                users.push(TopicUser { title, resource: Some((api::Kind::Flow, name)) });
+            }
+        }
+        Ok(users)
+    }
+}
+
+/// Whether the source, a target or a lookup of a flow names a topic or one of its buses.
+fn uses(flow: &Record, topic: &str, buses: &BTreeSet<String>) -> bool {
+    let definition: Value = serde_json::from_str(&flow.definition).unwrap_or_default();
+    let mut endpoints = items(&definition["targets"]).iter().chain([&definition["source"]]);
+    let steps = items(&definition["steps"]);
+    endpoints.any(|endpoint| endpoint_uses(endpoint, topic, buses))
+        || steps.iter().any(|step| names_topic(&step["lookup"]["topic"], topic))
 }
 
 /// The names of these topics end with that of a broker group.

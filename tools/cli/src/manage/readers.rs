@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use admin::Admin;
 use admin::hazard::{Hazard, listed};
+use admin::inspector::TopicUser;
 use admin::topics::TopicSpec;
 use api_types::errors::Hazards;
 use api_types::lists::{BusList, RuleList};
@@ -51,18 +52,23 @@ impl TopicRequest {
         Self { method: "PUT", path, body: body.to_string() }
     }
 
-    /// The hazards for archives that a dry run finds; `None` if the proxy cannot tell.
-    fn archive_hazards(&self, proxy: &Server) -> Option<Vec<Hazard>> {
+    /// The hazards for archives, rules and flows that a dry run finds; `None` if the proxy cannot tell.
+    fn definition_hazards(&self, proxy: &Server) -> Option<Vec<Hazard>> {
         let plan = proxy.validate(self.method, &self.path, JSON, &self.body).ok()?;
         let mut found = Vec::new();
         for hazard in read::<Hazards>(&plan).ok()?.hazards {
             let effect = hazard.effect.as_str();
             // The summary of each hazard adds its verb again.
-            let losses = |verb: &str| vec![effect.strip_prefix(verb).unwrap_or(effect).to_owned()];
+            let without = |verb: &str| effect.strip_prefix(verb).unwrap_or(effect).to_owned();
+            let losses = |verb: &str| vec![without(verb)];
             found.push(match hazard.kind.as_str() {
                 "emptiesArchives" => Hazard::EmptiedArchives { losses: losses("") },
                 "hidesArchivedEvents" => Hazard::HiddenArchivedEvents { losses: losses("hide ") },
                 "shortensArchives" => Hazard::ShortenedArchives { losses: losses("let ") },
+                "deletesUsedTopic" => {
+                    let title = without("take the topic away from ");
+                    Hazard::TopicInUse { users: vec![TopicUser { title, resource: None }] }
+                }
                 "mayEmptyArchives" => return None,
                 _ => continue,
             });
@@ -81,7 +87,7 @@ fn is_refusal(hazard: &Hazard) -> bool {
     matches!(hazard, Hazard::UncheckedArchives { is_refused: true, .. })
 }
 
-/// Lets a proxy check the archives for a user who may not read their definitions.
+/// Lets a proxy check the archives, rules and flows for a user who may not read their definitions.
 pub(super) async fn check_archives(
     admin: &Admin,
     target: &Target,
@@ -90,9 +96,11 @@ pub(super) async fn check_archives(
 ) {
     if hazards.iter().any(is_refusal)
         && let Some(proxy) = answering_proxy(admin, target).await
-        && let Some(found) = request.archive_hazards(&proxy)
+        && let Some(found) = request.definition_hazards(&proxy)
     {
-        hazards.retain(|hazard| !is_refusal(hazard));
+        // The proxy's answer includes the mirrors that use the topic.
+        hazards
+            .retain(|hazard| !is_refusal(hazard) && !matches!(hazard, Hazard::TopicInUse { .. }));
         hazards.extend(found);
     }
 }
@@ -105,7 +113,7 @@ pub(crate) async fn rule_out_archives(
     hazards: &mut Vec<Hazard>,
 ) {
     let has_none = |proxy: &Server, topic: &str| {
-        TopicRequest::purge(topic).archive_hazards(proxy).is_some_and(|found| found.is_empty())
+        TopicRequest::purge(topic).definition_hazards(proxy).is_some_and(|found| found.is_empty())
     };
     if hazards.iter().any(is_refusal)
         && let Some(proxy) = answering_proxy(admin, target).await
