@@ -25,7 +25,7 @@ use crate::shared::Instance;
 use crate::tally::Tally;
 use crate::target_names::TargetNames;
 use crate::tombstones::Previous;
-use crate::{large, names, parcel, shuffle};
+use crate::{journal, large, names, parcel, shuffle};
 
 /// The beginnings of the names of topics that no target may write.
 const INTERNAL_PREFIXES: [&str; 5] =
@@ -38,6 +38,8 @@ pub(crate) struct Emitter {
     targets: Vec<Option<CompiledTarget>>,
     /// Events without a key keep their order among those with the same number.
     spread: u32,
+    /// The size limit of a body that the task can commit.
+    body_bytes_max: usize,
     compacted: CompactedTopics,
     target_names: TargetNames,
     /// The schemas at the time when the input was read.
@@ -77,6 +79,7 @@ impl Emitter {
     pub(crate) fn new(
         instance: Arc<Instance>,
         spread: u32,
+        has_checkpoint: bool,
         mut tally: Tally,
         runtime: Handle,
     ) -> worker::Result<Self> {
@@ -85,6 +88,9 @@ impl Emitter {
             is_inside(&target.target).then(|| instance.compile_target(index)).transpose()
         });
         let targets = targets.collect::<Result<_, _>>()?;
+
+        let committed_max = if has_checkpoint { journal::BODY_BYTES_MAX } else { usize::MAX };
+        let body_bytes_max = instance.shared.settings.body_bytes_max.min(committed_max);
 
         tally.fit(plan);
         let shuffle = shuffle::Writer::new(plan.options().partitions);
@@ -95,6 +101,7 @@ impl Emitter {
             instance,
             targets,
             spread,
+            body_bytes_max,
             drafts: Vec::new(),
             previous: Previous::default(),
             shuffle,
@@ -228,14 +235,13 @@ impl Emitter {
         let is_inside = self.targets[index].is_some();
         self.counts.written += u64::from(is_inside);
 
-        let body_bytes_max = self.instance.shared.settings.body_bytes_max;
-        if draft.entry.body.len() <= body_bytes_max {
+        if draft.entry.body.len() <= self.body_bytes_max {
             let subject = if is_inside { Subject::Written(index) } else { Subject::Other };
             self.push(draft, subject);
             return Ok(());
         }
 
-        for entry in large::cut(&draft.entry, body_bytes_max) {
+        for entry in large::cut(&draft.entry, self.body_bytes_max) {
             self.push(Draft { to: draft.to.clone(), entry, origin }, Subject::Other);
         }
         Ok(())
@@ -254,6 +260,11 @@ impl Emitter {
     /// The size limit of an event for the target at `index`. Only an outside source has events that
     /// exceed a message.
     fn bytes_max(&self, index: usize) -> usize {
+        // An event for any other target can pass the outbox in parts.
+        if self.targets[index].is_some() {
+            return self.body_bytes_max;
+        }
+
         let plan = &self.instance.flow.plan;
         let settings = &self.instance.shared.settings;
         let may_exceed = plan.source().outside.is_some()
@@ -264,7 +275,7 @@ impl Emitter {
 
     /// The size limit of the key and the payload of a shuffle record.
     fn record_bytes_max(&self) -> usize {
-        self.instance.shared.settings.body_bytes_max.saturating_sub(shuffle::OVERHEAD)
+        self.body_bytes_max.saturating_sub(shuffle::OVERHEAD)
     }
 
     /// Sends an event to a topic as it is.
@@ -273,7 +284,8 @@ impl Emitter {
         let id = self.instance.shared.context.services.message_id();
         properties::append(&mut stored, name::UNIQ_KEY, id.as_bytes());
         let entry = draft::entry(stored, body);
-        if let Err(error) = self.check_schema(&topic, &entry) {
+        let fits = draft::check_size(&entry, self.body_bytes_max).map_err(SinkError::permanent);
+        if let Err(error) = fits.and_then(|()| self.check_schema(&topic, &entry)) {
             return self.dead_letter(event, Failure::of_topic(&topic, error.message), None);
         }
 

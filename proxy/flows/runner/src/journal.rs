@@ -161,6 +161,12 @@ pub(crate) struct Limits {
 pub(crate) const LIMITS: Limits =
     Limits { group_bytes: 6 << 20, part_bytes: 256 << 10, deletions: 1024 };
 
+/// Limit (Running flows): Body of a message for a topic, a bus or a stateful step, in a flow that
+/// commits exactly once. `maxMessageSize` also applies.
+///
+/// A message cannot span appends, and shares its append with the checkpoint and the deletions.
+pub(crate) const BODY_BYTES_MAX: usize = 7680 << 10;
+
 /// The exclusive right to commit for a task, until another owner takes it.
 ///
 /// If the future of a method is dropped, the journal must be dropped too.

@@ -189,6 +189,7 @@ impl Steps {
             emitter: Emitter::new(
                 instance.clone(),
                 queue.id.unsigned_abs(),
+                spec.has_checkpoint,
                 work.tally.clone(),
                 services.runtime.clone(),
             )?,

@@ -131,22 +131,31 @@ async fn an_event_that_exceeds_a_message_stays_whole_in_several_dead_letters() {
     assert!(joined == large.data.as_ref().unwrap().bytes().to_vec(), "the data differs");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_letter_that_exceeds_an_append_is_committed() {
+async fn check_dead_letter_parts(name: &str, bytes: usize, parts: usize) {
     // One message of this size would not fit into an append.
     let cluster = Cluster::with_message_limit(1, 10 << 20).await;
     cluster.create("out", 1).await;
     let proxy = Proxy::with_message_limit(&cluster, "first", 10 << 20);
-    let source = server("enormous");
-    source.append("0", [event(0, &json!("x".repeat(35 << 19))), event(1, &json!(1))]);
-    let flow = proxy.create(&definition("enormous", "")).await;
+    let source = server(name);
+    source.append("0", [event(0, &json!("x".repeat(bytes))), event(1, &json!(1))]);
+    let flow = proxy.create(&definition(name, "")).await;
 
     wait_until("the chunk is acknowledged", async || source.acknowledged("0") == 1).await;
     assert_eq!(cluster.expect("out", 1).await, [1]);
     let (letters, _) = proxy.runner.dead_letters(&flow, 10).await.unwrap();
     let sizes = letters.iter().map(|letter| letter.event.data.as_ref().unwrap().bytes().len());
-    assert_eq!(letters.len(), 3);
-    assert!(sizes.sum::<usize>() >= 35 << 19, "a part was cut");
+    assert_eq!(letters.len(), parts);
+    assert!(sizes.sum::<usize>() >= bytes, "a part was cut");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_letter_that_exceeds_an_append_is_committed() {
+    Box::pin(check_dead_letter_parts("enormous", 35 << 19, 3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_valid_message_that_exceeds_an_append_does_not_stop_the_flow() {
+    Box::pin(check_dead_letter_parts("unappendable", 9 << 20, 2)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

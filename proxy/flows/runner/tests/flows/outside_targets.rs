@@ -56,6 +56,18 @@ async fn a_range_is_repeated_as_it_was_although_the_batch_settings_have_changed(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_event_that_exceeds_an_append_reaches_its_target() {
+    let cluster = Cluster::with_message_limit(1, 10 << 20).await;
+    let proxy = Proxy::with_message_limit(&cluster, "first", 10 << 20);
+    let server = server("in-parts");
+    server.append("0", [event(0, &json!("x".repeat(9 << 20))), event(1, &json!(1))]);
+    let flow = proxy.create(&definition("in-parts", "positions", "")).await;
+
+    proxy.wait_for(&flow, "both are written", |it| it.counts.written >= 2).await;
+    assert_eq!(server.written(), [0, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_failed_events_are_repeated_and_an_outage_makes_no_dead_letters() {
     let cluster = Cluster::start(1).await;
     let source = server("single");
