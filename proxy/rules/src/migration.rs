@@ -2,6 +2,7 @@
 
 use api_types::archives::Archive;
 use events::event::Event;
+use events::rule::{Target, is_copy};
 use protocol::level::{Feature, Level, LevelTooLow};
 use protocol::properties;
 use protocol::record::Record;
@@ -29,6 +30,15 @@ pub(crate) fn has_ids_by_offset(record: &Record<'_>) -> bool {
 /// Whether a retry of release 0.5.0 or earlier was stored before its target was added. It does not name that time.
 pub(crate) fn precedes_target(retry: &Record<'_>, added_ms: i64) -> bool {
     (1..added_ms).contains(&retry.born_timestamp)
+}
+
+/// The reason why a rule cannot deliver to a target, which release 0.5.0 has accepted. Even an ordered target skips
+/// the changes that fail, and does not notice a truncation of a shared copy.
+pub(crate) fn refusal_of(target: &Target) -> Option<&'static str> {
+    is_copy(target).then_some(
+        "a rule can reorder or skip changes, so it cannot have the mode `cdc`; give this target \
+         to a flow with the source `bus`",
+    )
 }
 
 /// Refuses a redrive that a proxy of release 0.5.0 would drop, because it applies the rule's filter to each retry.

@@ -368,17 +368,12 @@ fn successor(table: &[Connector], before: Option<&Rule>, rule: &Rule, now_ms: i6
     Ok(after)
 }
 
-/// Even an ordered target of a rule skips the changes that fail, and does not notice a truncation
-/// of a shared copy. A stored one stays valid, so that users can still edit its rule.
+/// A stored copy gets no deliveries but stays valid, so that users can still edit its rule.
 fn refuse_new_copy(target: &Target, stored: Option<&Target>) -> std::result::Result<(), Invalid> {
-    if !is_copy(target) || stored.is_some_and(is_copy) {
-        return Ok(());
+    match crate::migration::refusal_of(target) {
+        Some(reason) if !stored.is_some_and(is_copy) => Err(Invalid::new("config.mode", reason)),
+        _ => Ok(()),
     }
-    Err(Invalid::new(
-        "config.mode",
-        "a rule can reorder or skip changes, so it cannot have the mode `cdc`; give this target \
-         to a flow with the source `bus`",
-    ))
 }
 
 /// The position at which a new reader starts.

@@ -55,8 +55,8 @@ impl<'a> Warnings<'a> {
             warnings.extend(found.map(|it| format!("{of} {it}")));
             if is_copy(target) {
                 warnings.push(format!(
-                    "the rule `{name}` can reorder or skip the changes for its target `{}`; give this target to a \
-                     flow with the source `bus`",
+                    "the rule `{name}` delivers nothing to its target `{}`, which has the mode `cdc`; give this \
+                     target to a flow with the source `bus`",
                     target.name
                 ));
             }

@@ -142,13 +142,15 @@ impl TargetState {
             let window_ms = i64::try_from(batch.window_ms).unwrap_or(i64::MAX);
             Mutex::new(BatchCollector::new(batch.count, batch.bytes, window_ms))
         });
+        // The error is retryable, so that the events wait as for a target that is down.
+        let refusal = crate::migration::refusal_of(settings).map(SinkError::retryable);
         Arc::new(Self {
             permits: Arc::new(Semaphore::new(settings.concurrency as usize)),
             rate: settings.rate_per_second.map(|rate| Mutex::new(RateLimiter::new(rate))),
             batch,
             has_implicit_batch,
             target,
-            sink: OnceLock::new(),
+            sink: refusal.map_or_else(OnceLock::new, |error| OnceLock::from(Err(error))),
             breaker: Mutex::default(),
             failures: Mutex::default(),
         })
@@ -227,5 +229,28 @@ impl TargetState {
     pub(crate) fn is_available(&self) -> bool {
         let breaker = self.breaker.lock();
         !breaker.is_open() && breaker.paused_until_ms(clock::now_ms()).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use events::rule::Rule;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_events_for_a_stored_copy_wait_and_are_not_written() {
+        let rule = json!({"name": "r", "targets": [{"name": "t", "type": "stdout"}]});
+        let rule: Rule = serde_json::from_value(rule).unwrap();
+        for (mode, is_refused) in [("upsert", false), ("cdc", true)] {
+            let mut compiled =
+                CompiledTarget::new(connector::CONNECTORS, &rule, rule.targets[0].clone()).unwrap();
+            compiled.target.config = serde_json::from_value(json!({"mode": mode})).unwrap();
+
+            let state = TargetState::new(Arc::new(compiled));
+            let error = state.sink.get().and_then(|sink| sink.as_ref().err());
+            assert_eq!(error.map(|error| error.is_retryable), is_refused.then_some(true), "{mode}");
+        }
     }
 }
