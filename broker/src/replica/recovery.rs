@@ -27,6 +27,8 @@ use crate::process::Ports;
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// For how long a failed fetch is repeated, however short the configured wait is.
 const FETCH_RETRY_MIN: Duration = Duration::from_secs(30);
+/// For how long a failed fetch is repeated if the wait has no limit.
+const FETCH_RETRY_DEFAULT: Duration = Duration::from_secs(300);
 const LOG_PERIOD: Duration = Duration::from_secs(30);
 
 /// The process was told to end while it waited for its slaves. The store is closed.
@@ -168,26 +170,28 @@ impl Recovery<'_> {
                 self.awaited.clear();
                 return Ok(());
             }
-            let patience = timeout.max(FETCH_RETRY_MIN);
+            let patience = timeout.unwrap_or(FETCH_RETRY_DEFAULT).max(FETCH_RETRY_MIN);
             let fetch_left =
                 self.ahead.values().map(|it| patience.saturating_sub(it.elapsed())).min();
             if fetch_left == Some(Duration::ZERO) {
                 return Err(unfetchable(&slaves));
             }
-            let Some(left) = timeout.checked_sub(begun.elapsed()).max(fetch_left) else {
-                warn!(
-                    absent = slaves,
-                    "starting without waiting any longer for absent slaves; messages that exist only on those slaves are lost"
-                );
-                return Ok(());
-            };
-            let explanation = format!(
-                "the master of group {} has restarted and may have lost messages, so it waits for {slaves}, for \
-                 at most {} s more. To discard the messages that exist only on those slaves, restart the master \
-                 once with --set {RECOVERY_TIMEOUT}=0",
-                self.config.name,
-                left.as_secs()
+            let mut explanation = format!(
+                "the master of group {} has restarted and may have lost messages, so it waits for {slaves}. To \
+                 discard the messages that exist only on those slaves, restart the master once with --set \
+                 {RECOVERY_TIMEOUT}=0",
+                self.config.name
             );
+            if let Some(timeout) = timeout {
+                let Some(left) = timeout.checked_sub(begun.elapsed()).max(fetch_left) else {
+                    warn!(
+                        absent = slaves,
+                        "starting without waiting any longer for absent slaves; messages that exist only on those slaves are lost"
+                    );
+                    return Ok(());
+                };
+                explanation = format!("{explanation}. The wait ends in {} s", left.as_secs());
+            }
             if begun.elapsed() >= next_log {
                 next_log = begun.elapsed() + LOG_PERIOD;
                 warn!("{explanation}");

@@ -83,8 +83,9 @@ pub struct Config {
     pub elect_unclean: bool,
     pub notify: bool,
     pub scan_ms: u64,
-    /// How long an election waits for absent replicas after all others have restarted.
-    pub recovery_timeout_ms: i64,
+    /// How long an election waits for absent replicas after all others have restarted. By default
+    /// there is no limit, because the end of the wait can discard acknowledged messages.
+    pub recovery_timeout_ms: Option<i64>,
     pub(crate) members: Members,
     pub tls: tls::Settings,
     /// The cluster credentials, with which controllers and brokers sign their requests.
@@ -161,7 +162,7 @@ impl Config {
             elect_unclean: false,
             notify: true,
             scan_ms: 0,
-            recovery_timeout_ms: 0,
+            recovery_timeout_ms: None,
             members,
             tls: tls::Settings::default(),
             credentials: None,
@@ -243,10 +244,10 @@ impl Config {
     }
 }
 
-fn recovery_timeout_ms(values: &BTreeMap<&'static str, String>) -> Result<i64, Refused> {
-    const DEFAULT_MS: i64 = 300_000;
-    let Some(text) = values.get(TIMEOUT_KEY) else { return Ok(DEFAULT_MS) };
-    text.parse().ok().filter(|ms| *ms >= 0).ok_or_else(|| Refused::RecoveryTimeout(text.clone()))
+fn recovery_timeout_ms(values: &BTreeMap<&'static str, String>) -> Result<Option<i64>, Refused> {
+    let Some(text) = values.get(TIMEOUT_KEY) else { return Ok(None) };
+    let timeout_ms = text.parse::<i64>().ok().filter(|ms| *ms >= 0);
+    timeout_ms.map(Some).ok_or_else(|| Refused::RecoveryTimeout(text.clone()))
 }
 
 #[cfg(test)]
@@ -280,6 +281,13 @@ mod tests {
     fn read(text: &str) -> Result<Config, Refused> {
         let data = Path::new("/nowhere");
         Ok(Config::new(&java_properties::read(text), Ipv4Addr::LOCALHOST.into(), data)?.0)
+    }
+
+    #[test]
+    fn only_a_configured_timeout_ends_the_wait_for_replicas() {
+        for (text, timeout_ms) in [("", None), ("replicaRecoveryTimeoutMillis=3000", Some(3000))] {
+            assert_eq!(read(text).unwrap().recovery_timeout_ms, timeout_ms);
+        }
     }
 
     #[test]

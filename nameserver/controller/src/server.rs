@@ -486,10 +486,11 @@ impl Controller {
             return Ok((group, choice, None));
         };
         let complete = recovery::complete_member(&group, alive, acknowledged.position(name));
-        let timeout_ms =
-            if config.elect_unclean || complete.is_some() { 0 } else { config.recovery_timeout_ms };
-        let left_ms = timeout_ms.max(REPORT_WITHIN_MS) - waits.waited_ms(name, group.epoch, now);
-        let choice = recover(wish, left_ms <= 0);
+        let is_brief = config.elect_unclean || complete.is_some();
+        let timeout_ms = if is_brief { Some(0) } else { config.recovery_timeout_ms };
+        let waited_ms = waits.waited_ms(name, group.epoch, now);
+        let left_ms = timeout_ms.map(|timeout_ms| timeout_ms.max(REPORT_WITHIN_MS) - waited_ms);
+        let choice = recover(wish, left_ms.is_some_and(|left_ms| left_ms <= 0));
         if let Choice::New(elected) = &choice {
             let absent = waits::list(&group, awaited);
             if complete.is_some() {

@@ -58,17 +58,21 @@ pub(crate) fn explanation(
     group: &Group,
     awaited: &BTreeSet<BrokerId>,
     best: Option<BrokerId>,
-    left_ms: i64,
+    left_ms: Option<i64>,
 ) -> String {
     let awaited = list(group, awaited);
     let cluster = &group.cluster;
-    let seconds = left_ms.max(0) / 1000;
     let best = best.map_or_else(|| "ID".to_owned(), |id| id.to_string());
-    format!(
+    let explanation = format!(
         "group {name} has no master: its running replicas have restarted and may have lost messages. The election \
-         waits for {awaited}, for at most {seconds} s more ({TIMEOUT_KEY}), or longer while an awaited replica is \
-         starting. The awaited replicas may have more messages. To discard the messages that exist only on those \
-         replicas, run `ferromq tools admin electMaster -a CONTROLLER -c {cluster} -bn {name} -b {best}`"
+         waits for {awaited}. The awaited replicas may have more messages. To discard the messages that exist only \
+         on those replicas, run `ferromq tools admin electMaster -a CONTROLLER -c {cluster} -bn {name} -b {best}`"
+    );
+
+    let Some(left_ms) = left_ms else { return explanation };
+    let seconds = left_ms.max(0) / 1000;
+    format!(
+        "{explanation}. The wait ends in {seconds} s ({TIMEOUT_KEY}), unless an awaited replica is starting"
     )
 }
 

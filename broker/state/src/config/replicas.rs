@@ -10,8 +10,6 @@ use super::reader::{Reader, addresses};
 
 /// The key that limits how long a master with fixed roles waits for its slaves at the start.
 pub const RECOVERY_TIMEOUT: &str = "replicaRecoveryTimeoutMillis";
-/// Its default for a `SYNC_MASTER`. An `ASYNC_MASTER` promises no copies, and asks only the slaves that are running.
-const SYNC_RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
 const SKIPPED_DAMAGE: &str = "skipDamagedData";
 
 fn positions(text: &str) -> Option<BTreeSet<u64>> {
@@ -49,7 +47,8 @@ pub struct Replicas {
     pub auto_in_sync: bool,
     pub gap_max: u64,
     /// How long a master with fixed roles waits at its start for the reports of its slaves.
-    pub recovery_timeout: Duration,
+    /// `None` means no limit.
+    pub recovery_timeout: Option<Duration>,
     /// How long a master with fixed roles reports an absent slave.
     pub absent_max_ms: u64,
     /// How long a sender waits for replicas.
@@ -89,11 +88,13 @@ impl Replicas {
         }
         let count = |key| read.number(key, 0, 64).map(|count| count as usize);
         let recovery_timeout = match (&*values[RECOVERY_TIMEOUT], role) {
-            ("null" | "", BrokerRole::SyncMaster) => SYNC_RECOVERY_TIMEOUT,
-            ("null" | "", _) => Duration::ZERO,
-            (text, _) => text.parse().map(Duration::from_millis).map_err(|_| {
+            // The end of the wait can discard acknowledged messages, so the operator decides on it.
+            ("null" | "", BrokerRole::SyncMaster) => None,
+            // Other masters have flushed what they acknowledge, or promise no copies.
+            ("null" | "", _) => Some(Duration::ZERO),
+            (text, _) => Some(text.parse().map(Duration::from_millis).map_err(|_| {
                 read.bad(RECOVERY_TIMEOUT, "expected a number of milliseconds, 0 or more")
-            })?,
+            })?),
         };
         Ok(Self {
             role,

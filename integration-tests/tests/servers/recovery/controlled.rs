@@ -248,9 +248,10 @@ fn a_snapshot_of_a_volume_does_not_pass_for_an_intact_log() {
     drop(brokers);
     group.start_controller("controller");
     let restored = group.start("snapshot");
-    // With an intact log, the wait would end after 2 s instead of 300 s.
+    // With an intact log, the wait would end after 2 s.
     logs(&restored, "The awaited replicas may have more messages");
-    group.site.doctor_reports("for at most 29");
+    group.site.doctor_reports("The awaited replicas may have more messages");
+    assert!(!restored.said().contains("The wait ends in"), "{}", restored.said());
     assert_eq!(group.state().unwrap().master_broker_id, None);
     let others = ["2", "3"].map(|store| group.start(store));
     assert_holds(&mut master_among(&others), &sent);
