@@ -1,4 +1,4 @@
-"""Fills the templates of docs/performance.md, the README and the sizing guide.
+"""Fills the templates of docs/performance.md, the README, and the guides to sizing and tuning.
 
 The templates state only the method. Every statement about an outcome is computed here.
 """
@@ -21,8 +21,9 @@ PAGE = Path("docs/performance.md")
 CHART = Path("docs/performance.svg")
 README = Path("README.md")
 SIZING = Path("docs/operate/sizing.md")
+TUNING = Path("docs/operate/tuning.md")
 # The pages of which only the part between BEGIN and END is generated, and its template.
-EXCERPTS = {README: "readme.template", SIZING: "sizing.template"}
+EXCERPTS = {README: "readme.template", SIZING: "sizing.template", TUNING: "tuning.template"}
 BEGIN = "<!-- figures -->"
 END = "<!-- end of figures -->"
 # The comparison repeats a round in which other processes used more.
@@ -86,8 +87,11 @@ def render(results: Results, present: dict[Path, str]) -> dict[Path, str]:
     fields = asdict(results.program) | asdict(results.machine) | sizing.fields(results)
     fields |= {name: table.show(results) for name, table in TABLES.items()}
     proxy_pause = rounds(results, "failover", "through the proxy: pause_us", "FerroMQ")
+    flushing = rows.JAVA_FLUSHING if "java-default" in results.sections else []
+    headline = Table(rows.JAVA + flushing, [RATE, P99, CPU], None)
     fields |= {
-        "headline": Table(rows.JAVA, [RATE, P99, CPU], None).show(results, with_ranges=False),
+        "headline": headline.show(results, with_ranges=False),
+        "flush_modes": Table([rows.JAVA[0], *flushing], [RATE, CPU], None).show(results),
         "losses": losses(results),
         "loss_counts": loss_counts(results),
         "disturbances": disturbances(results),
@@ -103,9 +107,11 @@ def render(results: Results, present: dict[Path, str]) -> dict[Path, str]:
 
     fields |= {name: batch_table(results, columns) for name, columns in BATCH_TABLES.items()}
     fields["batches"] = fill("batches.template") if "batches" in results.sections else ""
-    fields["flushing"] = fill("flushing.template") if "java-default" in results.sections else ""
+    fields["flushing"] = fill("flushing.template") if flushing else ""
     contents = {PAGE: fill("page.template"), CHART: chart.draw(results)}
     for path, template in EXCERPTS.items():
+        if path == TUNING and not flushing:
+            continue
         before, _, rest = present[path].partition(BEGIN)
         _, end, after = rest.partition(END)
         if not end:

@@ -32,7 +32,8 @@ PULL = Cost("a pull in batches of 32, for each consumer group", "pull")
 SEPARATE = "the same through a separate proxy, for all processes"
 COSTS = [
     SEND,
-    Cost("the same with the Java gRPC client and TLS, including the proxy", "java-grpc"),
+    Cost("the same with a flush", "java-default"),
+    Cost("the first row with the Java gRPC client and TLS, including the proxy", "java-grpc"),
     Cost("a pipelined remoting send", "pipelined"),
     Cost("the same with a flush", "sync"),
     Cost("a synchronous send to an otherwise idle broker", "one"),
@@ -54,7 +55,7 @@ def fields(results: Results) -> dict[str, str]:
     """The values of sizing.template."""
     rate = f"{MESSAGES_PER_SECOND:,}"
     lines = [["work", "CPU time for a message", f"cores for {rate} a second, doubled"]]
-    for cost in COSTS:
+    for cost in (cost for cost in COSTS if cost.section in results.sections):
         time = cost.microseconds(results)
         lines.append([cost.label, Unit.MICROSECONDS.show(time), cores(time)])
 

@@ -140,6 +140,15 @@ class Documents(unittest.TestCase):
         self.assertIn("Java remoting producer | 10.0 µs | 2.0 |", guide)
         self.assertIn("= 2.6 cores", guide)
 
+    def test_the_default_flush_stands_beside_the_unflushed_mode(self) -> None:
+        results = invented()
+        results.sections["java-default"].samples["cpu_us"]["FerroMQ"] = [17.0] * 3
+
+        documents = pages.render(results, PRESENT)
+        for path in (pages.PAGE, *pages.EXCERPTS):
+            self.assertIn("| 17.0 µs ", documents[path])
+            self.assertIn("| 50.0 µs ", documents[path])
+
     def test_a_measured_section_must_have_all_its_values(self) -> None:
         results = invented()
         del results.sections["one"].samples["p99_us"]
