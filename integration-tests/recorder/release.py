@@ -300,6 +300,10 @@ def delayed(server):
 
 
 def main():
+    # A static program ignores the library, and would run with the real clock.
+    if "INTERP" not in subprocess.check_output(["readelf", "-lW", PROGRAM], text=True):
+        sys.exit("libfaketime cannot shift the clock of a static program; name another build")
+
     receiver = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=receiver.serve_forever, daemon=True).start()
     with tempfile.TemporaryDirectory() as folder:
