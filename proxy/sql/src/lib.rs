@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod elements;
 mod error;
 mod functions;
 mod message;

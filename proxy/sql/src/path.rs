@@ -64,10 +64,14 @@ impl Path {
 
     /// The value in a document that [`is_json`] accepts.
     pub(crate) fn extract<'a>(&self, json: &'a [u8]) -> Value<'a> {
-        let start = self.0.iter().try_fold(next_token(json, 0), |at, step| child(json, at, step));
-        let Some(start) = start else { return Value::Null };
-        let bytes = json.get(start..value_end(json, start)).unwrap_or_default();
-        Value::of_json(std::str::from_utf8(bytes).unwrap_or_default())
+        self.find(json).map_or(Value::Null, Value::of_json)
+    }
+
+    /// The JSON text of that value.
+    pub(crate) fn find<'a>(&self, json: &'a [u8]) -> Option<&'a str> {
+        let start =
+            self.0.iter().try_fold(next_token(json, 0), |at, step| child(json, at, step))?;
+        str::from_utf8(json.get(start..value_end(json, start))?).ok()
     }
 }
 

@@ -10,12 +10,13 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, Statement};
 use sqlite::engine::{self, MemoryPool, SharedNumbers};
 use sqlite::ranking::{self, Ranking};
-use sqlite::{SELECT_BYTES_MAX, arithmetic, spill};
+use sqlite::{SELECT_BYTES_MAX, arithmetic, grouping, spill};
 
+use crate::elements;
 use crate::error::{Error, ErrorKind};
 use crate::functions;
 use crate::meter::Meter;
-use crate::rewrite::{self, JsonField, Rewrite, Site};
+use crate::rewrite::{self, ATOM, EACH, ELEMENTS, JsonField, Rewrite, Site};
 use crate::source::Source;
 use crate::tables::{TABLES, Table, Type};
 use crate::times;
@@ -88,7 +89,7 @@ pub fn run(
     };
     let result = MEMORY.run(Box::new(must_stop), || {
         let database = Database::open_for(sql, environment, options.now_ms).map_err(failure)?;
-        let (columns, mut statement) = database.prepare(sql, &paths)?;
+        let (columns, mut statement) = database.prepare(sql, &paths, has_pushdown)?;
         meter.check()?;
         output.columns(columns.clone())?;
         database.write_rows(&mut statement, &columns, output)
@@ -137,10 +138,13 @@ impl Database {
         let recorded = reads.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| {
             // The declaration of a table also reads a column, but only in the first statement.
-            if let AuthAction::Read { table_name, column_name } = context.action
-                && TABLES.iter().any(|table| table.name.eq_ignore_ascii_case(table_name))
-            {
-                recorded.lock().push((table_name.to_owned(), column_name.to_owned()));
+            if let AuthAction::Read { table_name, column_name } = context.action {
+                let is_named = |name: &str| name.eq_ignore_ascii_case(table_name);
+                if TABLES.iter().any(|table| is_named(table.name)) {
+                    recorded.lock().push((table_name.to_owned(), column_name.to_owned()));
+                } else if (is_named(EACH) || is_named(ELEMENTS)) && column_name != ATOM {
+                    recorded.lock().push((EACH.to_owned(), column_name.to_owned()));
+                }
             }
             engine::authorize(context)
         }))?;
@@ -153,8 +157,9 @@ impl Database {
         &self,
         sql: &str,
         fields: &[JsonField],
+        has_pushdown: bool,
     ) -> Result<(Vec<ResultColumn>, Statement<'_>), Error> {
-        let mut statement = self.connection.prepare(sql).map_err(|error| refusal(error, sql))?;
+        let statement = self.connection.prepare(sql).map_err(|error| refusal(error, sql))?;
         if !engine::is_select(&statement) {
             return Err(Error::invalid(ONLY_SELECT));
         }
@@ -166,39 +171,51 @@ impl Database {
             kind: Type::ALL.into_iter().find(|kind| column.decl_type() == Some(kind.declared())),
         };
         let columns: Vec<_> = statement.columns().map(column).collect();
-        let checked = self.checked(sql, &columns);
-        if checked == sql {
-            return Ok((columns, statement));
-        }
+        let rewritten = self.with_fields(self.checked(sql, &columns), fields)?;
 
-        self.reads.lock().clear();
-        statement = self.connection.prepare(&checked).map_err(failure)?;
-        if fields.is_empty() {
+        if has_pushdown
+            && let Some(grouped) = grouping::prepare(&self.connection, &self.numbers, &rewritten)
+        {
+            return Ok((columns, grouped));
+        }
+        if rewritten == sql {
             return Ok((columns, statement));
         }
-        let rewrite = Rewrite::find(&checked, fields.to_vec());
-        let expected = std::mem::take(&mut *self.reads.lock());
-        // `body` can also be a column of a subquery. A rewrite is valid only if it refers to the same tables' columns.
-        let attempt = |sites: &[&Site]| {
-            let rewritten = self.connection.prepare(&rewrite::apply(&checked, sites)).ok();
-            let reads = std::mem::take(&mut *self.reads.lock());
-            let reads = reads.iter().map(|(table, column)| (table, rewrite.original(column)));
-            rewritten
-                .filter(|_| reads.eq(expected.iter().map(|(table, column)| (table, &**column))))
-        };
-        let all: Vec<&Site> = rewrite.sites.iter().collect();
-        if let Some(rewritten) = all.first().and_then(|_| attempt(&all)) {
-            return Ok((columns, rewritten));
+        Ok((columns, self.connection.prepare(&rewritten).map_err(failure)?))
+    }
+
+    /// Rewrites a valid query to read the hidden columns of the `fields`.
+    fn with_fields(&self, sql: String, fields: &[JsonField]) -> Result<String, Error> {
+        if fields.is_empty() {
+            return Ok(sql);
         }
-        let mut accepted = Vec::new();
-        for site in all {
-            accepted.push(site);
-            match attempt(&accepted) {
-                Some(rewritten) => statement = rewritten,
-                None => accepted.truncate(accepted.len() - 1),
+        // The table trusts its argument, so it does not exist while the user's own text is checked.
+        elements::register(&self.connection, fields).map_err(failure)?;
+        let rewrite = Rewrite::find(&sql, fields.to_vec());
+        let reads_of = |text: &str| {
+            self.reads.lock().clear();
+            self.connection.prepare(text).map(|_| std::mem::take(&mut *self.reads.lock()))
+        };
+        let expected = reads_of(&sql).map_err(failure)?;
+
+        // `body` can also be a column of a subquery. A rewrite is valid only if it refers to the same tables' columns.
+        let is_valid = |sites: &[&Site]| {
+            reads_of(&rewrite::apply(&sql, sites)).is_ok_and(|reads| {
+                let reads = reads.iter().map(|(table, column)| (table, rewrite.original(column)));
+                reads.eq(expected.iter().map(|(table, column)| (table, &**column)))
+            })
+        };
+        let mut accepted: Vec<&Site> = rewrite.sites.iter().collect();
+        if !is_valid(&accepted) {
+            accepted.clear();
+            for site in rewrite.sites.iter().filter(|site| !site.is_of_elements) {
+                accepted.push(site);
+                if !is_valid(&accepted) {
+                    accepted.pop();
+                }
             }
         }
-        Ok((columns, statement))
+        Ok(rewrite::apply(&sql, &accepted))
     }
 
     /// Rewrites the comparisons and the arithmetic of a query. A rewrite can exceed the depth of expressions, or rename a

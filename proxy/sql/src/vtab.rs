@@ -21,7 +21,7 @@ use rusqlite::{Connection, Result, ffi};
 use crate::error::Error;
 use crate::message::as_text;
 use crate::meter::Meter;
-use crate::path::{self, Path};
+use crate::path;
 use crate::plan::{Operator, Plan, Term, check_comparison};
 use crate::rewrite::{self, JsonField};
 use crate::row::Row;
@@ -57,7 +57,7 @@ enum Slot {
     /// The primary key, by which SQLite removes duplicates when it splits an `OR` into several scans.
     Identity,
     Column(&'static Column),
-    Extracted(Field, Path),
+    Extracted(Field, JsonField),
 }
 
 #[repr(C)]
@@ -102,7 +102,7 @@ unsafe impl VTab for VirtualTable {
         for (index, field) in environment.fields.iter().enumerate() {
             let Some(column) = table.columns().find(|it| it.name == field.column) else { continue };
             schema += &format!(", {} HIDDEN", rewrite::column_name(index));
-            slots.push(Slot::Extracted(column.field, field.path.clone()));
+            slots.push(Slot::Extracted(column.field, field.clone()));
         }
         let schema = CString::new(schema + ", PRIMARY KEY(_row)) WITHOUT ROWID")?;
         let base = ffi::sqlite3_vtab::default();
@@ -365,17 +365,16 @@ unsafe impl VTabCursor for Cursor<'_> {
                 Field::Body => context.set_result(json().map_or(ValueRef::Null, ValueRef::Text)),
                 field => context.set_result(row.value(field)),
             },
-            Slot::Extracted(Field::Body, path) => {
-                context.set_result(json().map_or(Value::Null, |json| path.extract(json)))
+            Slot::Extracted(Field::Body, part) => {
+                context.set_result(json().map_or(Value::Null, |json| part.of(json)))
             }
-            Slot::Extracted(Field::KeyJson, path) => {
+            Slot::Extracted(Field::KeyJson, part) => {
                 let json = scan.key_json(row);
-                context.set_result(
-                    json.as_ref().map_or(Value::Null, |json| path.extract(json.as_bytes())),
-                )
+                context
+                    .set_result(json.as_ref().map_or(Value::Null, |json| part.of(json.as_bytes())))
             }
-            Slot::Extracted(field, path) => match row.value(*field) {
-                Value::Text(json) => context.set_result(path.extract(json.as_bytes())),
+            Slot::Extracted(field, part) => match row.value(*field) {
+                Value::Text(json) => context.set_result(part.of(json.as_bytes())),
                 _ => context.set_result(Value::Null),
             },
         }

@@ -232,34 +232,114 @@ fn mistakes_and_limits_have_clear_errors() {
     assert_eq!(run(&orders(), "SELECT\n  nothing_", true).unwrap_err().position, Some((2, 3)));
 }
 
-#[test]
-fn grouping_needs_files_only_if_it_keeps_the_bodies() {
-    struct FileSize(u64, Vec<String>);
-    impl sql::Output for FileSize {
-        fn columns(&mut self, _: Vec<sql::ResultColumn>) -> Result<(), sql::Error> {
+/// The rows of a query, and the size of its temporary files at the last one.
+fn rows_and_file_bytes(source: &Arc<Memory>, sql: &str, has_pushdown: bool) -> (String, u64) {
+    struct FileSize(String, u64);
+    impl Output for FileSize {
+        fn columns(&mut self, _: Vec<ResultColumn>) -> Result<(), Error> {
             Ok(())
         }
 
-        fn row(&mut self, json: &str) -> Result<bool, sql::Error> {
-            self.0 = sqlite::spill::bytes();
-            self.1.push(json.to_owned());
+        fn row(&mut self, json: &str) -> Result<bool, Error> {
+            self.0 += json;
+            self.1 = sqlite::spill::bytes();
             Ok(true)
         }
     }
 
+    let _turn = TURN.lock();
+    let mut output = FileSize(String::new(), 0);
+    let options = Options { now_ms: 0, has_pushdown };
+    sql::run(sql, options, source.clone(), &Arc::default(), &mut output).unwrap();
+    assert_eq!(sqlite::spill::bytes(), 0);
+    (output.0, output.1)
+}
+
+#[test]
+fn grouping_needs_files_only_if_it_keeps_the_bodies() {
     let body = format!(r#"{{"city": "Oslo", "note": "{}"}}"#, "x".repeat(1 << 20));
     let source = messages(&[("", "", body)], 270);
-    let sql = "SELECT body ->> '$.city' AS city, count(*) FROM topic('many') GROUP BY city";
-    let _turn = TURN.lock();
+    let sql =
+        "SELECT body ->> '$.city' AS city, count(*), median(1) FROM topic('many') GROUP BY city";
     for has_pushdown in [true, false] {
-        let mut output = FileSize(0, Vec::new());
-        let options = sql::Options { now_ms: 0, has_pushdown };
-        sql::run(sql, options, source.clone(), &Arc::default(), &mut output).unwrap();
-
-        assert_eq!(output.1, [r#"["Oslo",270]"#]);
-        assert_eq!(output.0 > sql::MEMORY_BYTES_MAX as u64, !has_pushdown, "{}", output.0);
-        assert_eq!(sqlite::spill::bytes(), 0);
+        let (rows, bytes) = rows_and_file_bytes(&source, sql, has_pushdown);
+        assert_eq!(rows, r#"["Oslo",270,1.0]"#);
+        assert_eq!(bytes > sql::MEMORY_BYTES_MAX as u64, !has_pushdown, "{bytes}");
     }
+}
+
+#[test]
+fn grouping_sorts_neither_the_rows_that_it_can_add_up_nor_whole_elements() {
+    let body = format!(r#"[{{"n": 2, "note": "{}"}}]"#, "x".repeat(1 << 20));
+    let source = messages(&[("", "", body)], 20);
+    #[rustfmt::skip]
+    let cases = [
+        ("SELECT count(*), sum(body -> '$[0].n'), max(body -> '$[0].n'), min(size) > 0, count(DISTINCT queue) FROM # GROUP BY tag", r#"[20,40,"2",1,1]"#),
+        ("SELECT median(item.value ->> 'n') FROM #, json_each(body) AS item GROUP BY tag", "[2.0]"),
+    ];
+    for (sql, expected) in cases {
+        for has_pushdown in [true, false] {
+            let (rows, bytes) =
+                rows_and_file_bytes(&source, &sql.replace('#', "topic('many')"), has_pushdown);
+            assert_eq!((rows.as_str(), bytes == 0), (expected, has_pushdown), "{sql}");
+        }
+    }
+}
+
+#[test]
+fn groups_are_the_same_with_the_hash_table_as_with_sorting() {
+    let seed = std::env::var("FERROMQ_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut random = StdRng::seed_from_u64(seed);
+    #[rustfmt::skip]
+    let values = [
+        "null", "1", "1.0", "-7", "0.1", "0.2", "\"1\"", "\"9.50\"", "\"a\"", "\"A\"", "\"\"", "[1]", "999999999999999",
+        "9223372036854775807", "18446744073709551615",
+    ];
+    let mut body = || {
+        let [k, x] = [(); 2].map(|()| values.choose(&mut random).unwrap());
+        format!(r#"{{"k": {k}, "x": {x}, "all": [{k}, {x}, 3]}}"#)
+    };
+    let tags = ["paid", "PAID", ""].into_iter().cycle();
+    let all = Vec::from_iter(tags.take(300).map(|tag| (tag, "a b", body())));
+    let source = messages(&all, 1);
+
+    #[rustfmt::skip]
+    let queries = [
+        "SELECT @k, count(*), count(@x), sum(@x), total(@x), avg(@x), offset FROM # GROUP BY 1",
+        "SELECT @k AS oid, min(@x), max(@x), min(offset), max(stored_ms), COUNT(*) FROM # GROUP BY oid",
+        "SELECT tag, max(@x), offset, sum(size) FROM # WHERE offset % 7 > 1 OR size = 0 GROUP BY tag",
+        "SELECT tag, count(*), min(@k COLLATE NOCASE), max(size, 40) FROM # GROUP BY tag COLLATE NOCASE;",
+        "SELECT tag, count(DISTINCT @k), sum(DISTINCT size), count(*) FROM # GROUP BY tag",
+        "SELECT lower(tag) AS tag, @k k, sum(offset) / count(*) FROM # GROUP BY tag, k HAVING count(*) > 5 ORDER BY sum(offset), 1, 2 LIMIT 9",
+        "SELECT tag, @k, count(*) FROM # GROUP BY (2), 1 COLLATE NOCASE",
+        "SELECT *, count(*) FROM (SELECT tag, @k FROM #) GROUP BY 2",
+        "SELECT tag FROM # GROUP BY tag",
+        "SELECT stored_ms, count(*), sum(length(key)) FROM # GROUP BY stored_ms",
+        "SELECT tag, count(*), sum(e.key) FROM #, json_each(body, '$.all') e WHERE e.value IS NOT 3 GROUP BY 1",
+        "SELECT tag, count(*), count(column1) FROM # LEFT JOIN (VALUES (1), (1), (2)) ON column1 = offset % 4 GROUP BY 1",
+        "SELECT tag, count(*) FROM # RIGHT JOIN (VALUES (1), (-1), (-1)) ON column1 = offset % 4 WHERE column1 < 0 GROUP BY 1",
+        "SELECT tag, count(*) FROM # WHERE EXISTS (SELECT 1 FROM json_each('[1, 2]') WHERE value = offset % 4) GROUP BY 1",
+        "SELECT tag, count(*) FROM # WHERE (SELECT count(*) FROM json_each('[1, 2]') WHERE value = offset % 4) GROUP BY 1",
+        "SELECT tag, count(*), median(offset), \"sum\"(size), length(group_concat(size)) FROM # GROUP BY 1",
+        "SELECT tag, count(*) FILTER (WHERE offset > 9), sum(count(*)) OVER () FROM # GROUP BY 1",
+        "SELECT tag, (SELECT sum(t.size)) FROM # t GROUP BY 1",
+        "SELECT tag, count(*) FROM # GROUP BY 1 UNION ALL SELECT @k, count(*) FROM # GROUP BY 1",
+        "SELECT (SELECT count(*) FROM # WHERE offset > column1 GROUP BY tag) FROM (VALUES (1), (99))",
+    ];
+    for sql in queries {
+        let sql = sql.replace('#', "topic('t')").replace("@k", "body ->> 'k'");
+        assert_ne!(rows(&source, &sql.replace("@x", "body ->> 'x'")), "", "seed {seed}: {sql}");
+    }
+}
+
+#[test]
+fn groups_beyond_the_size_of_the_hash_table_are_complete() {
+    let sums = Vec::from_iter((1..=15).map(|term| format!("sum({term})"))).join(" + ");
+    let sql = format!(
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 26000) \
+         SELECT {sums} FROM n GROUP BY i % 13000"
+    );
+    assert_eq!(run(&orders(), &sql, true).unwrap().rows, vec!["[240]"; 13_000]);
 }
 
 #[test]
@@ -315,6 +395,36 @@ fn a_rewritten_field_has_the_value_that_sqlite_gives() {
             assert_eq!(plain, rewritten, "seed {seed}: {path} in {body}");
         }
     }
+}
+
+#[test]
+fn rewritten_elements_have_the_values_that_sqlite_gives() {
+    let seed = std::env::var("FERROMQ_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut random = StdRng::seed_from_u64(seed);
+    // SQLite rounds a long number that the path itself names.
+    let mut body = || random_json(&mut random, 3).replace("9223372036854775808", "8");
+    let all: Vec<_> = (0..500).map(|_| ("", "", body())).collect();
+    let source = messages(&all, 1);
+
+    #[rustfmt::skip]
+    let queries = [
+        "SELECT offset, e.key, value, typeof(value), atom, e.rowid FROM topic('t'), json_each(body#) e",
+        "SELECT e.value ->> 'a', value ->> '$[1].b', value ->> '$' FROM topic('t') t LEFT JOIN json_each(t.body#) e \
+         WHERE typeof(atom) != 'text'",
+        "SELECT body ->> 'a', e.fullkey, e.type FROM topic('t'), json_each(body#) e",
+        "SELECT json_array(value) FROM topic('t'), json_each(body#)",
+        "SELECT (SELECT count(*) FROM json_each(body#)) FROM topic('t')",
+    ];
+    for path in ["", ", '$.a'", ", '$[0]'", ", '$.b[1]'"] {
+        for sql in queries {
+            assert_ne!(rows(&source, &sql.replace('#', path)), "", "seed {seed}: {sql}");
+        }
+    }
+
+    let source = messages(&[("", "", r#"["{\"a\": 1}", {"a": 2}]"#), ("", "", r#"["a"]"#)], 1);
+    let sql = "SELECT value ->> 'a' FROM topic('t'), json_each(body)";
+    assert_eq!(rows(&source, &format!("{sql} WHERE offset = 0")), "[1][2]");
+    assert!(run(&source, sql, true).unwrap_err().message.contains("malformed JSON"));
 }
 
 #[test]

@@ -141,7 +141,8 @@ pub(crate) fn within<T>(
 pub(crate) fn must_stop() -> bool {
     CANCELLATION.with_borrow(|it| it.as_ref().is_some_and(|is_cancelled| is_cancelled()))
         || !update(|budget| {
-            if budget.exceeded.is_none() && cpu_time() > budget.deadline {
+            // Reading this clock is a system call, and a query with a pool has no deadline.
+            if budget.pool.is_none() && budget.exceeded.is_none() && cpu_time() > budget.deadline {
                 budget.exceeded = Some(ErrorKind::Time);
             }
         })

@@ -11,6 +11,8 @@ pub mod engine;
 mod error;
 mod exact;
 mod functions;
+pub mod grouping;
+mod groups;
 mod operand;
 mod operators;
 mod query;

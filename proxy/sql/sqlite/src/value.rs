@@ -18,7 +18,7 @@ pub const SCALAR: &str = "ferromq_scalar";
 /// The same for `json_extract(a, b)`, whose objects and arrays stay JSON for other JSON functions.
 pub(crate) const EXTRACT: &str = "ferromq_extract";
 /// Wraps the document of `json_each` and `json_tree`. It turns the long numbers at a depth into strings, or all for 0.
-pub(crate) const QUOTE_LONG: &str = "ferromq_quote_long";
+pub const QUOTE_LONG: &str = "ferromq_quote_long";
 /// A longer number, such as `1e999`, keeps its exponent.
 const PLAIN_BYTES_MAX: usize = 100;
 /// The subtype with which SQLite marks JSON.
