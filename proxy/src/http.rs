@@ -71,7 +71,7 @@ fn table(
         .merge(events.map(|it| apply_route(it, catalogs)).unwrap_or_default())
         .merge(flows.as_ref().map(flow_api::routes).unwrap_or_default())
         .merge(events.map(|it| mirror_api::routes(&it.mirrors)).unwrap_or_default())
-        .merge(sql_api::routes(context, definitions, bridge.clone()))
+        .merge(sql_api::routes(context, proxy.gateway.backend.clone(), definitions, bridge.clone()))
         .merge(crate::console_links::routes(&proxy.config.console_links))
         .merge(catalog_api::routes(catalogs))
         .merge(messages::routes(context, subjects, bridge, flows))

@@ -188,6 +188,34 @@ fn random_queries_agree_with_plain_sqlite_on_tiered_storage() {
 }
 
 #[test]
+fn a_broker_in_the_same_process_gives_each_message_once() {
+    let (server, sql) = with_orders(1);
+    let mut wire = Wire::connect(server.0.broker).unwrap();
+    let mut random = StdRng::seed_from_u64(1);
+    let totals = "SELECT count(*), count(DISTINCT offset), sum(size) FROM topic('orders') WHERE queue = 1";
+    let before = sql.query(totals).ok()[0].clone();
+
+    // Reads are sized by the records before them, so they find too few or too many when the size changes.
+    let mut count = before[0].as_u64().unwrap();
+    let mut bytes = before[2].as_u64().unwrap_or(0);
+    for (messages, length) in [(30, 20_000), (1500, 1), (2, 400_000), (300, 100)] {
+        let sized = |_| Draft { body: vec![b'x'; length], ..draft(&mut random) };
+        let drafts = Vec::from_iter((0..messages).map(sized));
+        for batch in drafts.chunks(100) {
+            send_batch(&mut wire, "orders", 1, batch);
+        }
+        count += messages;
+        bytes += messages * length as u64;
+    }
+
+    let answer = sql.query(totals);
+    assert_eq!(answer.read_messages(), count);
+    assert_eq!(answer.ok(), json!([[count, count, bytes]]));
+    let newest = "SELECT offset FROM topic('orders') WHERE queue = 1 ORDER BY stored_ms DESC";
+    assert_eq!(sql.query(newest).rows.len() as u64, count);
+}
+
+#[test]
 fn conditions_reduce_what_is_read() {
     let (_server, sql) = with_orders(4000);
     let time =

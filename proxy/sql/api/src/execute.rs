@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::{Call, Context, Error, Lines, Result};
+use backend::Backend;
 use definitions::Definitions;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -44,6 +45,7 @@ type Line = Result<SqlLine, sql::Error>;
 #[derive(Debug)]
 pub(crate) struct State {
     context: Context,
+    backend: Arc<Backend>,
     definitions: Option<Arc<Definitions>>,
     bridge: Option<Arc<Bridge>>,
     slots: Arc<Semaphore>,
@@ -56,6 +58,7 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn new(
         context: Context,
+        backend: Arc<Backend>,
         definitions: Option<Arc<Definitions>>,
         bridge: Option<Arc<Bridge>>,
     ) -> Self {
@@ -63,6 +66,7 @@ impl State {
             [QUERIES_MAX, QUERIES_MAX + ABANDONED_MAX].map(|it| Arc::new(Semaphore::new(it)));
         Self {
             context,
+            backend,
             definitions,
             bridge,
             slots,
@@ -108,8 +112,10 @@ pub(crate) async fn execute(
         Some(definitions) => definitions.current_formats().await,
         None => Arc::default(),
     };
+    let requests =
+        Requests::new(background.map_err(not_started)?, state.backend.clone(), meter.clone());
     let source = Arc::new(ClusterSource {
-        requests: Arc::new(Requests::new(background.map_err(not_started)?, meter.clone())),
+        requests: Arc::new(requests),
         caller: call.caller,
         definitions: state.definitions.clone(),
         bridge: state.bridge.clone(),

@@ -7,6 +7,7 @@ use admin::scan::{Chunk, QueueRange, ReadOptions, Reader};
 use sql::{Error, ErrorKind, Reservation};
 
 use crate::decode::Stored;
+use crate::direct::DirectQueue;
 use crate::requests::{Pending, Requests, unavailable};
 
 #[derive(Debug)]
@@ -25,8 +26,8 @@ pub(crate) struct Lane {
 
 impl Lane {
     pub(crate) fn new(requests: &Arc<Requests>, queue: QueueRange, options: &ReadOptions) -> Self {
-        let source = queue.source(&requests.cluster);
-        let reader = Reader::new(source, queue.offsets.clone(), options.clone());
+        let source = DirectQueue::new(requests.backend.clone(), queue.source(&requests.cluster));
+        let reader = Reader::new(Arc::new(source), queue.offsets.clone(), options.clone());
         let requests = requests.clone();
         let records = VecDeque::new();
         let memory = Reservation::default();

@@ -3,6 +3,7 @@
 mod archives;
 mod binary;
 mod decode;
+mod direct;
 mod execute;
 mod index;
 mod lane;
@@ -19,13 +20,14 @@ use std::sync::Arc;
 
 use api::Permission::AnyUser;
 use api::{Context, Routes, Table};
+use backend::Backend;
 use definitions::Definitions;
 use rules::Bridge;
 
 /// The routes of this crate. Without the event bridge, queries can read only topics.
 #[rustfmt::skip]
-pub fn routes(context: &Context, definitions: Option<Arc<Definitions>>, bridge: Option<Arc<Bridge>>) -> Table {
-    let mut routes = Routes::new(Arc::new(execute::State::new(context.clone(), definitions, bridge)));
+pub fn routes(context: &Context, backend: Arc<Backend>, definitions: Option<Arc<Definitions>>, bridge: Option<Arc<Bridge>>) -> Table {
+    let mut routes = Routes::new(Arc::new(execute::State::new(context.clone(), backend, definitions, bridge)));
     routes.post("/v1/sql", "Run an SQL query over the topics and buses that the user may read", AnyUser, execute::execute)
         .id("runSql")
         .reads();

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use admin::cluster::Cluster;
+use backend::Backend;
 use remoting::process::{DropGuard, Shutdown};
 use sql::{Error, ErrorKind, Meter};
 use tokio::runtime::{Builder, Handle};
@@ -15,7 +16,7 @@ use tokio::task::AbortHandle;
 /// The requests of one query that run at the same time.
 const IN_FLIGHT_MAX: usize = 16;
 /// A read from an object store can take much longer than other requests.
-const TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a waiting query checks whether it has been stopped.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -54,6 +55,7 @@ impl Background {
 pub(crate) struct Requests {
     pub(crate) meter: Arc<Meter>,
     pub(crate) cluster: Cluster,
+    pub(crate) backend: Arc<Backend>,
     runtime: Handle,
     in_flight: Arc<Semaphore>,
 }
@@ -66,11 +68,12 @@ pub(crate) struct Pending<T> {
 }
 
 impl Requests {
-    pub(crate) fn new(background: &Background, meter: Arc<Meter>) -> Self {
+    pub(crate) fn new(background: &Background, backend: Arc<Backend>, meter: Arc<Meter>) -> Self {
         let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         Self {
             meter,
             cluster: background.cluster.clone(),
+            backend,
             runtime: background.runtime.clone(),
             in_flight,
         }
