@@ -20,6 +20,11 @@ enum Step {
 
 /// Whether SQLite can read the text as standard JSON.
 pub(crate) fn is_json(text: &str) -> bool {
+    // This validator is the faster one, but it refuses deep nesting and unpaired surrogates.
+    if json::check(text).is_ok() {
+        return true;
+    }
+
     let mut depth = 0;
     let is_shallow = |token| {
         match token {

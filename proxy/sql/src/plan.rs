@@ -21,6 +21,7 @@ pub(crate) struct Plan {
     pub(crate) order: Order,
     /// The query uses the column `key`, so a message has one row for each key.
     pub(crate) has_key: bool,
+    pub(crate) needs_content: bool,
 }
 
 /// A condition whose value the cursor receives.

@@ -27,7 +27,7 @@ pub enum Content {
     Event(Box<Event>),
     /// A delivery attempt, or a dead letter with its event.
     Delivery(Box<Delivery>, Option<Box<Event>>),
-    /// The message cannot be decoded. Only its place and its store time are known.
+    /// The message cannot be decoded, or the scan needs no content. Only its place and its store time are known.
     Unreadable,
 }
 

@@ -70,6 +70,8 @@ pub struct Scan {
     pub tags: Option<BTreeSet<String>>,
     pub lookup: Option<(Lookup, BTreeSet<String>)>,
     pub order: Order,
+    /// Without it, the query uses only the places and the store times of the rows.
+    pub needs_content: bool,
 }
 
 /// The column whose values a scan may look up in the key index.
@@ -100,6 +102,7 @@ impl Scan {
             tags: None,
             lookup: None,
             order: Order::Any,
+            needs_content: true,
         }
     }
 

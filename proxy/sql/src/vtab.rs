@@ -60,6 +60,19 @@ enum Slot {
     Extracted(Field, JsonField),
 }
 
+impl Slot {
+    fn is_of_content(&self) -> bool {
+        match self {
+            Self::Name | Self::Identity => false,
+            Self::Column(column) => !matches!(
+                column.field,
+                Field::Broker | Field::Queue | Field::Offset | Field::StoredMs
+            ),
+            Self::Extracted(..) => true,
+        }
+    }
+}
+
 #[repr(C)]
 struct VirtualTable {
     base: ffi::sqlite3_vtab,
@@ -128,7 +141,11 @@ unsafe impl VTab for VirtualTable {
         };
         let key = (0..63).find(|index| self.pushdown(*index) == Some(Pushdown::Key));
         let has_key = key.is_some_and(|index| info.col_used() & (1 << index) != 0);
-        let plan = Plan { terms, order, has_key };
+        // The last bit stands for all further columns.
+        let needs_content = (0_u32..).zip(&self.slots).any(|(index, slot)| {
+            slot.is_of_content() && info.col_used() & (1 << index.min(63)) != 0
+        });
+        let plan = Plan { terms, order, has_key, needs_content };
         info.set_order_by_consumed(order != Order::Any);
         info.set_estimated_cost(plan.rows());
         info.set_estimated_rows(plan.rows() as i64);
@@ -224,7 +241,11 @@ impl VirtualTable {
             return Err(self.fail(Error::invalid(message)));
         };
         let name = String::from_utf8_lossy(name).into_owned();
-        let mut scan = Scan { order: plan.order, ..Scan::all(self.table.kind, name) };
+        let mut scan = Scan {
+            order: plan.order,
+            needs_content: plan.needs_content,
+            ..Scan::all(self.table.kind, name)
+        };
         for (index, term) in (1..).zip(&plan.terms) {
             let mut values = Vec::new();
             let column = self.table.columns().find(|it| it.pushdown == Some(term.pushdown));

@@ -199,6 +199,21 @@ fn conditions_reach_the_source_in_one_scan() {
 }
 
 #[test]
+fn a_scan_needs_the_content_only_for_its_columns() {
+    let source = orders();
+    for (columns, needs_content) in [
+        ("count(*)", false),
+        ("broker, queue, offset, stored_ms", false),
+        ("size", true),
+        ("body ->> 'n'", true),
+        ("(SELECT 1 WHERE tag = 'paid')", true),
+    ] {
+        run(&source, &format!("SELECT {columns} FROM topic('t')"), true).unwrap();
+        assert_eq!(source.scans.lock()[0].needs_content, needs_content, "{columns}");
+    }
+}
+
+#[test]
 fn mistakes_and_limits_have_clear_errors() {
     use ErrorKind::{Failed, Forbidden, Invalid, Limit};
     #[rustfmt::skip]

@@ -144,6 +144,7 @@ fn contents(
 ) {
     let buffer = stored.bytes();
     match scan.table {
+        TableKind::Topic if !scan.needs_content => add(Some(Content::Unreadable)),
         TableKind::Topic => {
             // The trailer of a Kafka record follows the compressed part of its body.
             let is_compressed = record.sys_flag & sys_flag::COMPRESSED != 0;

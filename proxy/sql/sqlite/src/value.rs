@@ -126,8 +126,7 @@ impl ToSql for Document {
 
 /// Returns `None` if there is nothing to change.
 fn with_long_numbers_quoted(json: &str, wanted_depth: i64) -> Option<String> {
-    let mut digits = json.as_bytes().split(|byte| !byte.is_ascii_digit() && *byte != b'.');
-    if !digits.any(|run| run.len() > FLOAT_DIGITS as usize) || json::check(json).is_err() {
+    if !has_many_digits(json.as_bytes()) || json::check(json).is_err() {
         return None;
     }
 
@@ -144,10 +143,23 @@ fn with_long_numbers_quoted(json: &str, wanted_depth: i64) -> Option<String> {
     Some(quoted)
 }
 
+/// Whether more digits and points are adjacent than a float holds. Such a run includes one of the bytes that are tested.
+fn has_many_digits(text: &[u8]) -> bool {
+    const RUN: usize = FLOAT_DIGITS as usize + 1;
+    let is_digit = |byte: &&u8| byte.is_ascii_digit() || **byte == b'.';
+    (0..text.len()).step_by(RUN).any(|at| {
+        let after = text[at..].iter().take(RUN).take_while(is_digit).count();
+        after > 0 && after + text[..at].iter().rev().take(RUN).take_while(is_digit).count() >= RUN
+    })
+}
+
 /// The text is empty for NULL and for a blob.
 fn argument<'a>(context: &'a Context<'_>) -> Cow<'a, str> {
     match context.get_raw(0) {
-        ValueRef::Text(json) => String::from_utf8_lossy(json),
+        // The lossy conversion is much slower, also for valid text.
+        ValueRef::Text(json) => {
+            str::from_utf8(json).map_or_else(|_| String::from_utf8_lossy(json), Cow::Borrowed)
+        }
         _ => Cow::Borrowed(""),
     }
 }
