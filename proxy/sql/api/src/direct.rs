@@ -53,7 +53,7 @@ impl DirectQueue {
         let mut records = result.records.concat();
         let mut next = result.next_offset;
         let mut count = 0;
-        let mut length = 0;
+        let mut length = 0_usize;
         while length < records.len() {
             let head = record::head(&records[length..]).ok()?;
             if count == messages {

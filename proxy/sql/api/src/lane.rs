@@ -26,8 +26,11 @@ pub(crate) struct Lane {
 
 impl Lane {
     pub(crate) fn new(requests: &Arc<Requests>, queue: QueueRange, options: &ReadOptions) -> Self {
-        let source = DirectQueue::new(requests.backend.clone(), queue.source(&requests.cluster));
-        let reader = Reader::new(Arc::new(source), queue.offsets.clone(), options.clone());
+        let mut source = queue.source(&requests.cluster);
+        if !requests.static_topics.lock().contains(&queue.place.queue.topic) {
+            source = Arc::new(DirectQueue::new(requests.backend.clone(), source));
+        }
+        let reader = Reader::new(source, queue.offsets.clone(), options.clone());
         let requests = requests.clone();
         let records = VecDeque::new();
         let memory = Reservation::default();

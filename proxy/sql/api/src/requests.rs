@@ -1,5 +1,6 @@
 //! Runs requests to the cluster on a background thread, for a query thread that waits for them.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -7,6 +8,7 @@ use std::time::Duration;
 
 use admin::cluster::Cluster;
 use backend::Backend;
+use parking_lot::Mutex;
 use remoting::process::{DropGuard, Shutdown};
 use sql::{Error, ErrorKind, Meter};
 use tokio::runtime::{Builder, Handle};
@@ -56,6 +58,8 @@ pub(crate) struct Requests {
     pub(crate) meter: Arc<Meter>,
     pub(crate) cluster: Cluster,
     pub(crate) backend: Arc<Backend>,
+    /// They are never read directly, because the broker could then open its connections to other brokers on this thread.
+    pub(crate) static_topics: Mutex<BTreeSet<String>>,
     runtime: Handle,
     in_flight: Arc<Semaphore>,
 }
@@ -74,6 +78,7 @@ impl Requests {
             meter,
             cluster: background.cluster.clone(),
             backend,
+            static_topics: Mutex::default(),
             runtime: background.runtime.clone(),
             in_flight,
         }

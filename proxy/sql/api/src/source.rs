@@ -222,6 +222,9 @@ impl ClusterSource {
         let without = self.without_brokers.clone();
         let pending = self.requests.start(|cluster| Snapshot::take(cluster, topic, without));
         let snapshot = Arc::new(self.requests.wait(&pending)?);
+        if snapshot.is_static {
+            self.requests.static_topics.lock().insert(snapshot.topic.clone());
+        }
         self.seen.lock().snapshots.insert(snapshot.topic.clone(), snapshot.clone());
         Ok(snapshot)
     }
