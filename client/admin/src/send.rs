@@ -227,12 +227,12 @@ impl Draft {
     }
 
     /// The properties in the order in which they must be stored.
-    pub fn ordered_properties(&self) -> Vec<(&str, &str)> {
+    pub fn ordered_properties(&self) -> impl Iterator<Item = (&str, &str)> {
         let names = BTreeSet::from_iter(&self.record_properties);
         let first =
             self.record_properties.iter().filter_map(|name| self.properties.get_key_value(name));
-        let others = self.properties.iter().filter(|(name, _)| !names.contains(name));
-        first.chain(others).map(|(name, value)| (name.as_str(), value.as_str())).collect()
+        let others = self.properties.iter().filter(move |(name, _)| !names.contains(name));
+        first.chain(others).map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// Removes the properties of an earlier send or delivery, and returns their names.

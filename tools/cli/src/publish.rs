@@ -9,8 +9,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read as _, Write};
 use std::path::PathBuf;
 
-use admin::send::Draft;
 use admin::send::batching::MESSAGES_MAX;
+use admin::send::{Draft, ids};
 use admin::text::counted;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
@@ -18,6 +18,7 @@ use clap_complete::engine::ArgValueCompleter;
 use protocol::header::send::SendMessageReply;
 use protocol::properties::{self, name};
 use remoting::blocking::spawn_blocking;
+use remoting::clock;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -29,7 +30,7 @@ use crate::terminal::notice;
 use crate::{complete, names};
 pub use input::Input;
 use input::{BODY_BYTES_MAX, Template};
-use producer::{BATCH_BYTES_MAX, Producer};
+use producer::{BATCH_BYTES_MAX, Encoded, Producer};
 
 /// The size of one read of the input.
 const READ_BYTES: usize = 256 << 10;
@@ -173,11 +174,8 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let mut producer = Producer::new(cluster, &args.target, &args.topic).await?;
     if input == Input::Raw {
         let body = whole_body(&args).await?;
-        let mut message = [producer.prepare(template.complete(
-            Draft { body, ..Draft::default() },
-            None,
-            false,
-        )?)];
+        let draft = template.complete(Draft { body, ..Draft::default() }, None, false)?;
+        let mut message = [producer.place(Encoded::new(draft, &mut ids(clock::now_ms())))];
         Box::pin(producer.follow_value(&mut message[0])).await?;
         let sent = producer.send(&message).await?;
         if !args.quiet {
@@ -248,13 +246,15 @@ async fn send_lines(
     format: Input,
     progress: Option<Progress>,
 ) -> Result<u64> {
-    let (sender, mut drafts) = mpsc::channel(2 * MESSAGES_MAX);
-    // Reading may block, so it has its own thread.
+    let (sender, mut encoded) = mpsc::channel(2 * MESSAGES_MAX);
+    // Reading may block, so it has its own thread. That thread also encodes each draft, because another core would pay
+    // a cache miss for each of its small allocations.
     let reader = spawn_blocking(move || {
+        let mut new_ids = ids(clock::now_ms());
         let mut bytes = 0;
         template.read(input, format, |draft| {
             bytes += draft.body.len();
-            let is_open = sender.blocking_send(draft).is_ok();
+            let is_open = sender.blocking_send(Encoded::new(draft, &mut new_ids)).is_ok();
             if bytes > READ_AHEAD_BYTES {
                 // All places in the channel are free when the messages so far have been taken.
                 let all = sender.reserve_many(sender.max_capacity());
@@ -266,9 +266,9 @@ async fn send_lines(
     });
     // Batch only the lines that have already arrived: a single line is sent at once, and a file in large batches.
     let mut arrived = Vec::new();
-    while drafts.recv_many(&mut arrived, MESSAGES_MAX).await > 0 {
+    while encoded.recv_many(&mut arrived, MESSAGES_MAX).await > 0 {
         producer.follow_route().await;
-        let messages: Vec<_> = arrived.drain(..).map(|draft| producer.prepare(draft)).collect();
+        let messages: Vec<_> = arrived.drain(..).map(|message| producer.place(message)).collect();
         producer.send_all(&messages).await?;
         progress.iter().for_each(|progress| progress.add(messages.len() as u64));
     }

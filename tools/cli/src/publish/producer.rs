@@ -7,7 +7,7 @@ use admin::cluster::{BrokerQueue, Cluster, queues};
 use admin::ordered_queues::OrderedQueues;
 use admin::placement::{Partition, Placement};
 use admin::send::batching::{self, Appended, Batching, is_in_doubt};
-use admin::send::{Draft, Marks, NEW_TOPIC_QUEUES, SEND_OK, Sent, has_chosen_partitions, ids};
+use admin::send::{Draft, Marks, NEW_TOPIC_QUEUES, SEND_OK, Sent, has_chosen_partitions};
 use admin::{Error, ErrorKind};
 use anyhow::{Context as _, Result, ensure};
 use protocol::id::UniqueIds;
@@ -46,12 +46,34 @@ pub(super) enum Queue {
     /// An index into [`Producer::ordered`].
     Ordered(usize),
     Partition(Partition),
-    /// The partition of its key, which was unknown when the message was prepared.
+    /// The partition of its key, which was unknown when the message was placed.
     OfKey,
     /// The queue of this order key, which was unknown too.
     OfOrderKey(String),
     /// The partition that has the current value of its key.
     OfValue(i32),
+}
+
+/// A message with its id and its stored properties, whose queue is not chosen yet.
+pub(super) struct Encoded {
+    message: Outgoing,
+    origin: Option<(String, i32)>,
+}
+
+impl Encoded {
+    pub(super) fn new(mut draft: Draft, ids: &mut UniqueIds) -> Self {
+        let id = draft.id.take().unwrap_or_else(|| ids.next(clock::now_ms()).encode());
+        let delay = draft.delay_ms.map(|ms| ms.to_string());
+        let delay = delay.as_deref().map(|ms| (name::TIMER_DELAY_MS, ms));
+        let own = [(name::WAIT_STORE_MSG_OK, "true"), (name::UNIQ_KEY, id.as_str())];
+        let mut properties = Vec::with_capacity(PROPERTIES_BYTES);
+        for (name, value) in draft.ordered_properties().chain(delay).chain(own) {
+            properties::append(&mut properties, name, value.as_bytes());
+        }
+
+        let origin = draft.origin.take();
+        Self { message: Outgoing::new(draft, id, properties, Queue::Any), origin }
+    }
 }
 
 /// Sends messages to the queues of a topic, round-robin unless they are ordered.
@@ -72,7 +94,6 @@ pub(super) struct Producer<'c> {
     /// The addresses of the brokers on which this command has created the topic.
     creators: BTreeSet<String>,
     next: usize,
-    ids: UniqueIds,
     batching: Batching,
     pub(super) is_stream: bool,
     /// The number of stored messages.
@@ -98,7 +119,6 @@ impl<'c> Producer<'c> {
             route_read: clock::instant(),
             is_new,
             creators: BTreeSet::new(),
-            ids: ids(now),
             batching: Batching::new(topic, BATCH_BYTES_MAX),
             is_stream: false,
             sent: 0,
@@ -137,36 +157,24 @@ impl<'c> Producer<'c> {
         Ok(())
     }
 
-    /// Gives a message its id and its queue.
-    pub(super) fn prepare(&mut self, mut draft: Draft) -> Outgoing {
-        let id = draft.id.take().unwrap_or_else(|| self.ids.next(clock::now_ms()).encode());
-        let delay = draft.delay_ms.map(|ms| ms.to_string());
-        let delay = delay.as_deref().map(|ms| (name::TIMER_DELAY_MS, ms));
-        let own = [(name::WAIT_STORE_MSG_OK, "true"), (name::UNIQ_KEY, id.as_str())];
-        let mut properties = Vec::with_capacity(PROPERTIES_BYTES);
-        for (name, value) in draft.ordered_properties().into_iter().chain(delay).chain(own) {
-            properties::append(&mut properties, name, value.as_bytes());
-        }
-
-        let Draft { body, properties: given, origin, .. } = &draft;
+    /// Gives a message its queue.
+    pub(super) fn place(&self, Encoded { mut message, origin }: Encoded) -> Outgoing {
+        let (stored, body) = (&message.properties, &message.body);
         let by_key = || {
-            let key = given.get(name::SHARDING_KEY)?;
-            Some(
-                self.ordered
-                    .of_key(key)
-                    .map_or_else(|_| Queue::OfOrderKey(key.clone()), Queue::Ordered),
-            )
+            let key = properties::get_str(stored, name::SHARDING_KEY)?;
+            let index = self.ordered.of_key(key);
+            Some(index.map_or_else(|_| Queue::OfOrderKey(key.to_owned()), Queue::Ordered))
         };
         let by_origin = origin
             .as_ref()
             .map(|(broker, queue)| Queue::Ordered(self.ordered.like(broker, *queue)));
-        let choose = |placement: &Placement| placement.choose(origin.as_ref(), &properties, body);
+        let choose = |placement: &Placement| placement.choose(origin.as_ref(), stored, body);
         let queue = match self.placement.as_ref().map(choose) {
             Some(Ok(Some(partition))) => Queue::Partition(partition),
             Some(Err(_)) => Queue::OfKey,
             Some(Ok(None)) | None => by_origin.or_else(by_key).unwrap_or(Queue::Any),
         };
-        let mut message = Outgoing::new(draft, id, properties, queue);
+        message.queue = queue;
         if message.queue == Queue::OfKey {
             message.isolate();
         }
