@@ -31,6 +31,9 @@ use crate::delay::recall::Recall;
 use crate::delay::wait_until;
 use crate::transaction;
 
+/// The room for the properties that a message with a timer gains, without the name of its topic.
+const TIMER_BYTES: usize = 160;
+
 /// Where one message goes.
 #[derive(Debug)]
 pub(super) struct Destination<'a> {
@@ -114,11 +117,13 @@ pub(super) fn choose<'a>(
         && let Some(Timing { due_ms, now_ms }) = due(broker, config, props)?
     {
         is_delayed = true;
+        let mut timed = Vec::with_capacity(properties.len() + real_topic.name.len() + TIMER_BYTES);
+        timed.extend_from_slice(&properties);
         let numbers = &broker.timers.send_numbers;
-        recall = retried
-            .is_none()
-            .then(|| Recall { due_ms, send_number: numbers.assign(properties.to_mut()) });
-        wait_until(properties.to_mut(), &real_topic.name, queue_id, due_ms, now_ms);
+        recall =
+            retried.is_none().then(|| Recall { due_ms, send_number: numbers.assign(&mut timed) });
+        wait_until(&mut timed, &real_topic.name, queue_id, due_ms, now_ms);
+        properties = Cow::Owned(timed);
         other = Some(broker.topic(name::TIMER_TOPIC)?);
         queue_id = 0;
     }
