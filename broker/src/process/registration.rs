@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use broker_core::broker::{Broker, Master};
 use broker_state::events::Event;
@@ -25,6 +25,7 @@ use remoting::clock;
 use remoting::names::LOOK_UP_PERIOD;
 use remoting::peer::Peer;
 use remoting::pool::{Failed, read_reply};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
@@ -32,7 +33,7 @@ use crate::replica::second_master;
 
 /// Changes within this time go out together.
 const GATHER: Duration = Duration::from_millis(2);
-/// The limit of the pause after a slow registration.
+/// The limit of the pause after a slow registration, and of the wait for the end of a series of changes.
 const GATHER_MAX: Duration = Duration::from_millis(100);
 /// How long a start waits for its first registration.
 const FIRST_ATTEMPT_MAX: Duration = Duration::from_secs(10);
@@ -199,7 +200,7 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
             () = closed(connection), if reached => registered = Registered::default(),
             _ = changes.changed(), if reached => {
                 heartbeat_at = Some(due_at);
-                tokio::time::sleep_until(rested_at.max(clock::instant() + GATHER).into()).await;
+                gather(&mut changes, rested_at).await;
             }
             () = broker.shutdown.cancelled() => break,
         }
@@ -208,6 +209,17 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
     let is_replaced = broker.leader.get().is_some_and(|leader| leader.replaced.get().is_some());
     if known && !broker.changes_role() && !is_replaced {
         unregister(&broker, &address).await;
+    }
+}
+
+/// Waits until `rested_at`, and until the changes pause. A table that is registered in the middle of
+/// a list of topics would be outdated at once, and would delay the registration that the list awaits.
+async fn gather(changes: &mut watch::Receiver<()>, rested_at: Instant) {
+    let begun = clock::instant();
+    tokio::time::sleep_until(rested_at.max(begun + GATHER).into()).await;
+    while changes.has_changed().unwrap_or(false) && clock::instant() < begun + GATHER_MAX {
+        changes.mark_unchanged();
+        tokio::time::sleep(GATHER).await;
     }
 }
 
@@ -601,6 +613,25 @@ mod tests {
 
     use super::*;
     use crate::testing::blank;
+
+    #[tokio::test]
+    async fn a_series_of_changes_postpones_the_registration_but_not_for_ever() {
+        let (sender, mut changes) = watch::channel(());
+        let series = async {
+            loop {
+                sender.send_replace(());
+                tokio::task::yield_now().await;
+            }
+        };
+
+        let begun = clock::instant();
+        tokio::select! {
+            biased;
+            () = series => {}
+            () = gather(&mut changes, begun) => {}
+        }
+        assert!(clock::instant() >= begun + GATHER_MAX);
+    }
 
     #[test]
     fn topics_have_an_order_when_a_nameserver_says_so() {
