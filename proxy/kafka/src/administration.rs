@@ -35,8 +35,8 @@ use crate::topic_changes::Definition;
 use crate::{list_offsets, topic_changes};
 
 /// The topics of a request that FerroMQ's brokers create or delete as one change. A change must end
-/// well within its leases.
-const CHANGES_MAX: usize = 500;
+/// well within its leases, but each one costs a registration of the broker's whole table.
+const CHANGES_MAX: usize = 1000;
 
 /// RocketMQ writes its whole table of topics for each topic, so a large change would time out.
 fn changes_max(brokers: &Result<Brokers, Refusal>) -> usize {
