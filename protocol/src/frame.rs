@@ -299,5 +299,14 @@ pub fn encode(
 
 type Pairs = SmallVec<Pair, 20>;
 
+/// Adds a pair, given the start and the length of its key and of its value.
+#[inline]
+fn push_pair(pairs: &mut Pairs, key: (usize, usize), value: (usize, usize)) {
+    // A header is below 16 MiB, so that its positions fit 32 bits.
+    let narrow = |(at, len): (usize, usize)| (at as u32, len as u32);
+    // The pair is written in place. As an argument, it is stored in four parts and loaded as one, which stalls the CPU.
+    *pairs.push_mut(Pair::default()) = Pair { key: narrow(key), value: narrow(value) };
+}
+
 #[cfg(test)]
 mod tests;

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs};
-use crate::fields::{Fields, Pair};
+use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs, push_pair};
+use crate::fields::Fields;
 use crate::language::Language;
 
 /// Codes that do not fit the header's 16 bits travel cut to them; these get their value back.
@@ -25,9 +25,7 @@ pub(super) fn decode<'a>(header: &'a [u8], body: &'a [u8]) -> Result<Command<'a>
     while fields.at < start + len {
         let key = fields.text_16()?;
         let value = fields.text_32()?;
-        // A header is below 16 MiB, so that its positions fit 32 bits.
-        let narrow = |(at, len): (usize, usize)| (at as u32, len as u32);
-        pairs.push(Pair { key: narrow(key), value: narrow(value) });
+        push_pair(&mut pairs, key, value);
     }
     let fields = Fields::from_parts(header, pairs, true);
     let body = Cow::Borrowed(body);

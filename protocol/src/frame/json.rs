@@ -4,8 +4,8 @@ mod scan;
 
 use std::borrow::Cow;
 
-use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs};
-use crate::fields::{Fields, Pair, decimal};
+use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs, push_pair};
+use crate::fields::{Fields, decimal};
 use crate::language::Language;
 
 /// How deep an unknown member may nest before the header is refused.
@@ -144,9 +144,7 @@ impl Parser<'_> {
         }
         self.object(|parser, key| {
             if let Some(value) = parser.scalar()? {
-                // A header is below 16 MiB, so that its positions fit 32 bits.
-                let narrow = |(at, len): Span| (at as u32, len as u32);
-                pairs.push(Pair { key: narrow(key), value: narrow(value) });
+                push_pair(pairs, key, value);
             }
             Ok(())
         })?;
