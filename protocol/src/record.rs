@@ -163,7 +163,7 @@ impl<'a> Record<'a> {
 
     /// For a caller that needs few fields. The compiler then keeps all checks, and leaves out the other fields.
     #[inline(always)]
-    pub(crate) fn decode_inline(bytes: &'a [u8]) -> Result<(Self, usize), RecordError> {
+    pub fn decode_inline(bytes: &'a [u8]) -> Result<(Self, usize), RecordError> {
         let total = peek(bytes)?;
         let mut cursor = Cursor { bytes: &bytes[8..total], total };
         let body_crc = cursor.u32()?;
@@ -224,6 +224,7 @@ impl<'a> Record<'a> {
     }
 
     /// Compares the body with its checksum. An empty body has none that stock would compare.
+    #[inline]
     pub fn check_body(&self) -> Result<(), RecordError> {
         let actual = body_crc(self.body);
         if self.body.is_empty() || actual == self.body_crc {

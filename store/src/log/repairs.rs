@@ -219,11 +219,12 @@ pub fn damaged_in(log: &[u8], base: u64) -> Vec<Damaged> {
 
 /// Whether a record has the right size, position field and body checksum.
 pub(crate) fn is_intact(bytes: &[u8], position: u64) -> bool {
-    Record::decode(bytes)
+    Record::decode_inline(bytes)
         .is_ok_and(|(record, size)| size == bytes.len() && is_intact_record(&record, position))
 }
 
 /// Whether a decoded record has the right position field and body checksum.
+#[inline]
 fn is_intact_record(record: &Record<'_>, position: u64) -> bool {
     record.physical_offset == position.cast_signed() && record.check_body().is_ok()
 }

@@ -162,6 +162,10 @@ fn is_dense(runs: &[Run]) -> bool {
 fn from_mapping(segment: &Segment, map: &Bytes, runs: &[Run], slices: &mut Slices) {
     let mut gathered = Vec::new();
     let is_small = |run: &&Run| run.bytes <= GATHER_BYTES_MAX;
+    for run in runs.iter().take(PREFETCH_RUNS).skip(1).filter(is_small) {
+        mapped::prefetch(&map[run.within(segment)]);
+    }
+
     for (index, run) in runs.iter().enumerate() {
         if runs.len() > 1 && is_small(&run) {
             if gathered.is_empty() {

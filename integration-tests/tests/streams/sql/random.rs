@@ -192,7 +192,8 @@ fn a_broker_in_the_same_process_gives_each_message_once() {
     let (server, sql) = with_orders(1);
     let mut wire = Wire::connect(server.0.broker).unwrap();
     let mut random = StdRng::seed_from_u64(1);
-    let totals = "SELECT count(*), count(DISTINCT offset), sum(size) FROM topic('orders') WHERE queue = 1";
+    let totals =
+        "SELECT count(*), count(DISTINCT offset), sum(size) FROM topic('orders') WHERE queue = 1";
     let before = sql.query(totals).ok()[0].clone();
 
     // Reads are sized by the records before them, so they find too few or too many when the size changes.
