@@ -21,7 +21,7 @@ use crate::meter::{Counters, Problems};
 use crate::record::{HomeCluster, Mirror};
 use crate::schemas::cache::Schemas;
 use crate::site::Site;
-use crate::table::Table;
+use crate::table::{Rows, Table};
 
 /// One revision of a mirror. A change of the definition or the phase stops all tasks and creates a new context.
 #[derive(Debug)]
@@ -33,6 +33,8 @@ pub(crate) struct Context {
     pub(crate) home: Arc<Table>,
     /// The stored queue maps. `discovery` sets them.
     pub(crate) topics: watch::Sender<Arc<Topics>>,
+    /// The rows from which `topics` was last updated.
+    pub(crate) map_rows: Mutex<Rows>,
     /// The full names of the source topics that a gap has stopped. `gaps` sets them.
     pub(crate) gaps: watch::Sender<BTreeSet<String>>,
     /// The configuration records of both sites.
@@ -119,6 +121,7 @@ impl Context {
             home: Arc::new(Table::new(home_site, &identity.home, topic)),
             problems: Problems::new(&definition.name, counters.clone()),
             topics: watch::Sender::default(),
+            map_rows: Mutex::default(),
             gaps: watch::Sender::default(),
             configurations: Configurations::default(),
             schemas: Schemas::default(),

@@ -26,7 +26,7 @@ use worker::Queue;
 use crate::context::{Context, Link, Topic, Topics};
 use crate::lost_copies;
 use crate::site::Site;
-use catalog::Catalog;
+use catalog::{Catalog, Stamp};
 use opposite::Opposite;
 
 const TASK: &str = "discovery";
@@ -64,12 +64,22 @@ struct Discovery {
     opposite: Opposite,
     /// The topics whose last check has succeeded.
     checked: HashSet<String>,
+    /// The inputs of the last round that has checked its topics.
+    inputs: Option<Inputs>,
     /// The last topic that was checked again.
     turn: String,
     /// The warnings about lost copies by topic, the version of the target's topics at that time, and the rounds since.
     lost: BTreeMap<String, String>,
     lost_version: String,
     lost_rounds: u32,
+}
+
+/// The state on which the check of a plain topic depends.
+#[derive(Debug, PartialEq, Eq)]
+struct Inputs {
+    source: Stamp,
+    target: Stamp,
+    topics: Arc<Topics>,
 }
 
 /// The stored maps with the offsets of their keys, by the names of their topics.
@@ -165,6 +175,12 @@ pub(crate) async fn named(context: &Context, names: &[String]) -> worker::Result
 /// Reads the stored maps into the context. It never asks the source.
 pub(crate) async fn load(context: &Context) -> worker::Result<()> {
     let rows = context.home.scan_shared(KEY_PREFIX).await?;
+    // Several tasks ask every second, also while the mirror is idle.
+    let mut loaded = context.map_rows.lock();
+    if Arc::ptr_eq(&loaded, &rows) {
+        return Ok(());
+    }
+
     let known = context.topics();
     let mut changed = Topics::new();
     for (key, row) in &*rows {
@@ -194,6 +210,7 @@ pub(crate) async fn load(context: &Context) -> worker::Result<()> {
     if !changed.is_empty() {
         context.topics.send_modify(|topics| Arc::make_mut(topics).extend(changed));
     }
+    *loaded = rows;
     Ok(())
 }
 
@@ -250,7 +267,21 @@ impl Discovery {
             names.retain(|name, _| !self.checked.contains(name) || known.contains(&name));
             self.turn = turn;
         }
-        failures.extend(self.check_all(context, names).await?);
+
+        let stamps = self.source.stamp().zip(self.target.stamp());
+        let inputs =
+            stamps.map(|(source, target)| Inputs { source, target, topics: context.topics() });
+        if let Some(same) = self.inputs.take().filter(|last| Some(last) == inputs.as_ref()) {
+            names.retain(|name, full| {
+                let is_plain = |topic: &Arc<Topic>| self.is_plain(topic, full);
+                !self.checked.contains(name) || !same.topics.get(name).is_some_and(is_plain)
+            });
+        }
+        if inputs.is_none() || !names.is_empty() {
+            failures.extend(self.check_all(context, names).await?);
+        }
+        self.inputs = inputs;
+
         let unmatched = unmatched_except(context, &failures, self.source.is_listed());
         failures.extend(unmatched.map(|message| failure(ProblemKind::Warning, message)));
         Box::pin(self.find_lost_copies(context)).await;
@@ -258,6 +289,15 @@ impl Discovery {
         // omit the last warnings.
         let lost = self.lost.values().map(|it| failure(ProblemKind::Warning, it.as_str()));
         Ok(lost.chain(failures).collect())
+    }
+
+    /// Whether the mirror reads exactly the queues that the source has. The check of such a topic
+    /// asks no broker, so it gives the same result until its [`Inputs`] change.
+    fn is_plain(&self, topic: &Topic, full: &str) -> bool {
+        topic.removed.is_empty()
+            && topic.retired.is_empty()
+            && topic.retirements.is_empty()
+            && self.source.open_queues(full) == Some(topic.links.len())
     }
 
     async fn find_lost_copies(&mut self, context: &Context) {

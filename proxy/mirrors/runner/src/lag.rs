@@ -37,6 +37,14 @@ pub(crate) struct Effort {
     pub(crate) budget: Duration,
 }
 
+/// The figures of a whole mirror.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) lag_messages: u64,
+    pub(crate) lag_seconds: u64,
+    pub(crate) stopped_topics: u64,
+}
+
 impl Positions {
     pub(crate) async fn read(context: &Arc<Context>) -> worker::Result<Self> {
         discovery::load(context).await?;
@@ -125,6 +133,26 @@ impl Positions {
             });
             topics.collect()
         })
+    }
+
+    /// Adds up the figures of [`Self::statuses`], without the cost of naming each queue.
+    pub(crate) fn totals(&self, gauge: &Gauge) -> Totals {
+        let now_ms = clock::now_ms();
+        let mut totals = Totals::default();
+        gauge.with(|known| {
+            for topic in self.topics.values() {
+                let mut is_stopped = false;
+                for link in &topic.links {
+                    let checkpoint = self.checkpoint(link);
+                    let queue = lag::of_queue(checkpoint, known.queues.get(&link.source), now_ms);
+                    totals.lag_messages += queue.lag_messages;
+                    totals.lag_seconds = totals.lag_seconds.max(queue.lag_seconds);
+                    is_stopped |= checkpoint.is_some_and(|it| it.blocked.is_some());
+                }
+                totals.stopped_topics += u64::from(is_stopped);
+            }
+        });
+        totals
     }
 
     /// The last time at which the source is known to have answered.

@@ -10,7 +10,7 @@ use worker::{Queue, Seat};
 
 use crate::context::Context;
 use crate::gauge::Gauge;
-use crate::lag::{Effort, Positions};
+use crate::lag::{Effort, Positions, Totals};
 use crate::{bulletin, gaps, held};
 
 pub(crate) const TASK: &str = "observer";
@@ -73,12 +73,11 @@ async fn observe(
         Some(reason) => context.problems.set(TASK, ProblemKind::Source, None, reason),
         None => context.problems.clear(TASK),
     }
-    let topics = positions.statuses(gauge);
+    let Totals { lag_messages, lag_seconds, stopped_topics } = positions.totals(gauge);
     let counters = &context.counters;
-    let lag_messages = topics.iter().map(|it| it.lag_messages).sum();
     counters.lag_messages.set(lag_messages);
-    counters.lag_seconds.set(topics.iter().map(|it| it.lag_seconds).max().unwrap_or(0));
-    counters.stopped_topics.set(topics.iter().filter(|it| it.is_stopped).count() as u64);
+    counters.lag_seconds.set(lag_seconds);
+    counters.stopped_topics.set(stopped_topics);
     let is_healthy = is_answering && problems.iter().all(|it| it.kind == ProblemKind::Warning);
     if is_healthy && lag_messages == 0 && context.mirror.phase == Phase::Running {
         gauge.with(|known| known.calm_ms = Some(began_ms));

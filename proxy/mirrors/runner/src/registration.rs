@@ -25,9 +25,12 @@ const EXCHANGE_TIME: Duration = Duration::from_secs(5);
 pub(crate) async fn brokers(context: &Context) -> Result<BTreeSet<String>, Failed> {
     let source = &context.source;
     let topics = context.topics();
-    let mut mapped = BTreeMap::new();
-    for link in topics.values().flat_map(|it| &it.links) {
-        mapped.insert(source.current_broker(&link.source), &link.source.topic);
+    let mut mapped = BTreeMap::<String, &String>::new();
+    let has_moves = !source.moved_topics().is_empty();
+    for link in topics.values().flat_map(|it| &it.links).rev() {
+        if has_moves || !mapped.contains_key(link.source.broker.as_str()) {
+            mapped.entry(source.current_broker(&link.source)).or_insert(&link.source.topic);
+        }
     }
     for (broker, topic) in &mapped {
         source.find_broker(broker, topic).await;

@@ -7,7 +7,9 @@ use backend::Failed;
 use backend::route::Route;
 use futures_util::future::try_join_all;
 use mirror::map::{self, Layout, Place};
-use protocol::body::{TopicConfig, TopicConfigAndMappingSerializeWrapper as Table, TopicList};
+use protocol::body::{
+    DataVersion, TopicConfig, TopicConfigAndMappingSerializeWrapper as Table, TopicList,
+};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::paging::{self, Pager};
@@ -35,6 +37,13 @@ pub(super) struct Catalog {
     /// The topics that brokers create for themselves.
     own: HashSet<String>,
     /// The brokers that accept no new messages.
+    drained: Vec<String>,
+}
+
+/// Two catalogs of a site with the same stamp find the same topics and queues.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Stamp {
+    versions: Vec<(String, DataVersion)>,
     drained: Vec<String>,
 }
 
@@ -105,6 +114,28 @@ impl Catalog {
     /// A text that changes when a topic is created or deleted. Without tables, it never changes.
     pub(super) fn version(&self) -> String {
         format!("{:?}", Vec::from_iter(self.tables.values().map(|it| it.data_version)))
+    }
+
+    /// Returns `None` if [`Self::find`] asks for routes, which have no version.
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        let has_static =
+            self.tables.values().any(|table| !table.topic_queue_mapping_detail_map.is_empty());
+        let versions =
+            self.tables.iter().map(|(broker, table)| (broker.clone(), table.data_version));
+        let stamp = Stamp { versions: versions.collect(), drained: self.drained.clone() };
+        (self.has_tables() && !has_static).then_some(stamp)
+    }
+
+    /// The number of a topic's queues in the tables, if each can be both read and written.
+    pub(super) fn open_queues(&self, topic: &str) -> Option<usize> {
+        let count = |config: &TopicConfig| {
+            let is_open = perm::may_read(config.perm)
+                && perm::may_write(config.perm)
+                && config.read_queue_nums == config.write_queue_nums;
+            usize::try_from(config.read_queue_nums).ok().filter(|_| is_open)
+        };
+        let configs = self.tables.values().filter_map(|table| table.topic_config_table.get(topic));
+        configs.map(count).sum()
     }
 
     pub(super) fn is_listed(&self) -> bool {
@@ -248,4 +279,51 @@ async fn read_table(site: &Site, broker: &str, known: Option<Table>) -> Result<T
 
 fn reply_topic(cluster: &str) -> String {
     format!("{cluster}_REPLY_TOPIC")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One broker for each pair of a permission and a number of write queues. Each has four read queues.
+    fn catalog(brokers: &[(i32, i32)]) -> Catalog {
+        let mut catalog = Catalog::default();
+        for (number, &(perm, write_queue_nums)) in brokers.iter().enumerate() {
+            let config = TopicConfig {
+                perm,
+                write_queue_nums,
+                read_queue_nums: 4,
+                ..TopicConfig::default()
+            };
+            let table = catalog.tables.entry(format!("broker-{number}")).or_default();
+            table.topic_config_table.insert("orders".to_owned(), config);
+        }
+        catalog
+    }
+
+    #[test]
+    fn the_stamp_changes_with_the_brokers_their_versions_and_their_draining() {
+        let mut changed = catalog(&[(6, 4)]);
+        let first = changed.stamp();
+        assert!(first.is_some());
+        assert_eq!(catalog(&[(6, 4)]).stamp(), first);
+        assert_ne!(catalog(&[(6, 4), (6, 4)]).stamp(), first);
+        assert_eq!(catalog(&[]).stamp(), None);
+
+        changed.tables.get_mut("broker-0").unwrap().data_version.counter += 1;
+        let second = changed.stamp();
+        assert_ne!(second, first);
+
+        changed.drained.push("broker-0".to_owned());
+        assert_ne!(changed.stamp(), second);
+    }
+
+    #[test]
+    fn queues_are_counted_only_if_all_are_open() {
+        for (second, expected) in
+            [((6, 4), Some(8)), ((6, 5), None), ((4, 4), None), ((2, 4), None)]
+        {
+            assert_eq!(catalog(&[(6, 4), second]).open_queues("orders"), expected, "{second:?}");
+        }
+    }
 }
