@@ -622,13 +622,14 @@ async fn expire_clients(broker: Arc<Broker>) {
 /// Keeps the files of the state up to date, and once more at the end.
 async fn write_files(broker: Arc<Broker>, root: PathBuf) {
     let mut writer = Writer::default();
-    let mut period = tokio::time::interval(FILES_PERIOD);
+    let mut due = tokio::time::sleep(Duration::ZERO);
     let mut offsets_due = 0u32;
     loop {
         let last = tokio::select! {
-            _ = period.tick() => false,
+            () = due => false,
             () = broker.shutdown.cancelled() => true,
         };
+        due = clock::tick(FILES_PERIOD);
         if broker.changes_role() {
             return;
         }

@@ -34,14 +34,15 @@ const STEP_BYTES: u64 = 64 << 20;
 
 /// Keeps the last message of every key, until the process ends.
 pub async fn run(broker: Arc<Broker>) {
-    let mut period = tokio::time::interval(PERIOD);
+    let mut due = tokio::time::sleep(Duration::ZERO);
     let mut known = 0;
     let mut swept_ms = 0;
     loop {
         tokio::select! {
-            _ = period.tick() => {}
+            () = due => {}
             () = broker.shutdown.cancelled() => return,
         }
+        due = clock::tick(PERIOD);
         let now_ms = clock::now_ms();
         if now_ms.abs_diff(swept_ms) >= SWEEP_MS {
             swept_ms = now_ms;

@@ -12,6 +12,7 @@ use broker_core::broker::Broker;
 use broker_core::transaction::check::each_open;
 use broker_state::topics::Topic;
 use remoting::blocking::spawn_blocking;
+use remoting::clock;
 use store::{QueueRef, Stretch};
 use tracing::{error, warn};
 
@@ -38,7 +39,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     let mut known = Known::new();
     let mut pause = Duration::ZERO;
     while broker.shutdown.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
-        pause = PERIOD;
+        pause = clock::until_tick(clock::instant(), PERIOD);
         let Some(rules) = quotas::rules(&broker).filter(|rules| !rules.teams().is_empty()) else {
             known = Known::new();
             continue;

@@ -65,7 +65,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             if takes_part(&broker) {
                 Box::pin(round(&broker)).await;
             }
-            let _ = tokio::time::timeout(PERIOD, progress.urge.notified()).await;
+            let pause = clock::until_tick(clock::instant(), PERIOD);
+            let _ = tokio::time::timeout(pause, progress.urge.notified()).await;
         }
     };
     broker.shutdown.run_until_cancelled(Box::pin(rounds)).await;

@@ -102,7 +102,8 @@ async fn track(standby: Standby<'_>) {
         let outcome = Box::pin(tracker.round(standby)).await;
         standby.report("rules/positions", outcome);
         // Thousands of readers must not take the whole link.
-        tokio::time::sleep(POSITIONS_PERIOD.max(2 * started.elapsed())).await;
+        let pause = clock::until_tick(clock::instant(), POSITIONS_PERIOD);
+        tokio::time::sleep(pause.max(2 * started.elapsed())).await;
     }
 }
 
@@ -113,7 +114,8 @@ async fn keep(standby: Standby<'_>) {
         let started = clock::instant();
         let outcome = Box::pin(keeper.round(standby)).await;
         let has_failed = standby.report("rules/retention", outcome);
-        let pause = if has_failed { PAUSE } else { RETENTION_PERIOD };
+        let pause =
+            if has_failed { PAUSE } else { clock::until_tick(clock::instant(), RETENTION_PERIOD) };
         tokio::time::sleep(pause.max(2 * started.elapsed())).await;
     }
 }

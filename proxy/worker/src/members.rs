@@ -11,6 +11,7 @@ use std::time::Duration;
 use backend::Backend;
 use parking_lot::Mutex;
 use protocol::flows::hash;
+use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::sync::watch;
 
@@ -97,7 +98,7 @@ impl Members {
 
             tokio::select! {
                 () = membership.changed() => {}
-                () = tokio::time::sleep(Self::REFRESH_PERIOD) => {}
+                () = clock::tick(Self::REFRESH_PERIOD) => {}
                 () = self.shutdown.cancelled() => break,
             }
         }

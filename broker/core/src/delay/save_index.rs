@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use remoting::blocking::spawn_blocking;
+use remoting::clock;
 use tracing::{error, warn};
 
 use crate::broker::Broker;
@@ -16,11 +17,10 @@ const SAVE_AFTER: u32 = 5;
 /// Saves the index periodically. Also wakes the delivery task when retention needs a log file that
 /// delayed messages hold.
 pub async fn run(broker: Arc<Broker>) {
-    let mut period = tokio::time::interval(PERIOD);
     let mut periods = 0u32;
     loop {
         tokio::select! {
-            _ = period.tick() => {}
+            () = clock::tick(PERIOD) => {}
             () = broker.shutdown.cancelled() => return,
         }
         let holds = [&broker.timers.hold, &broker.timers.released_hold];

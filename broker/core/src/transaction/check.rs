@@ -30,7 +30,7 @@ use super::{GROUP, QUEUE, copy, first_offset, own_immunity_ms, push_end, since_m
 use crate::broker::Broker;
 
 /// How often the queue of halves is looked at when nothing is due before.
-const SLEEP_MS_MAX: i64 = 1000;
+const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// Half messages dealt with in one step, well below what may wait to be written to one producer.
 const STEP_MESSAGES: usize = 256;
 /// What is due and did not fit into a step waits this long, so that producers take the questions.
@@ -138,9 +138,10 @@ pub async fn run(broker: Arc<Broker>) {
             error!(%defect, "the transaction check panicked");
             now_ms + REST_MS
         });
-        let wait_ms = (next_ms - now_ms).clamp(0, SLEEP_MS_MAX);
+        let until_due = Duration::from_millis((next_ms - now_ms).max(0).unsigned_abs());
+        let wait = until_due.min(clock::until_tick(clock::instant(), SLEEP_MAX));
         tokio::select! {
-            () = tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())) => {}
+            () = tokio::time::sleep(wait) => {}
             () = broker.shutdown.cancelled() => return,
         }
     }

@@ -25,7 +25,7 @@ use pair::Sites;
 use tracker::Tracker;
 
 /// The pause between two rounds, and between two looks at a mirror without flows.
-const PERIOD: Duration = Duration::from_millis(400);
+const PERIOD: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 const FLOWS_AT_ONCE: usize = 8;
 /// The time limit for moving the flows that follow past the copies, when their mirror is deleted.
@@ -61,7 +61,8 @@ impl Follower for Flows {
                     standby.warn("flows", &warnings);
                 }
                 let period = if trackers.is_empty() { IDLE_PERIOD } else { PERIOD };
-                tokio::time::sleep(started.elapsed().clamp(period, 10 * period)).await;
+                let pause = clock::until_tick(clock::instant(), period);
+                tokio::time::sleep(started.elapsed().clamp(pause, 10 * period)).await;
             }
         })
     }

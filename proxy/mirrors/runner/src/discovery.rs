@@ -20,6 +20,7 @@ use protocol::internal::EVENT_RETRY_TOPIC;
 use protocol::name::{self, DEAD_LETTER_PREFIX};
 use protocol::namespace::{self, POP_SEPARATORS};
 use protocol::reply::ReplyCode;
+use remoting::clock;
 use remoting::process::Shutdown;
 use worker::Queue;
 
@@ -92,7 +93,7 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
         let mut shown = HashSet::new();
         loop {
             let outcome = discovery.round(&context).await;
-            let pause = if outcome.is_ok() { PERIOD } else { RETRY_DELAY };
+            let has_failed = outcome.is_err();
             let mut keys = HashSet::new();
             for Failure { kind, topic, message } in outcome.unwrap_or_else(|it| vec![it]) {
                 // Several warnings can concern the whole mirror.
@@ -104,7 +105,9 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
             }
             shown.difference(&keys).for_each(|key: &String| context.problems.clear(key));
             shown = keys;
-            tokio::time::sleep(pause).await;
+            let pause =
+                if has_failed { tokio::time::sleep(RETRY_DELAY) } else { clock::tick(PERIOD) };
+            pause.await;
         }
     };
     stop.run_until_cancelled(Box::pin(rounds)).await;

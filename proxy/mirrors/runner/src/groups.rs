@@ -57,7 +57,7 @@ pub(crate) use statuses::{status, unread_warning};
 
 /// The time from the start of one round to the start of the next, and the shortest pause between
 /// them.
-const PERIOD: Duration = Duration::from_millis(400);
+const PERIOD: Duration = Duration::from_millis(500);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Limit (Mirror switches): Wait of a switch's last pass for retries that are not copied. After it,
 /// the offsets stay where they are.
@@ -77,7 +77,8 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
             let started = clock::instant();
             report(&context, "groups/source", ProblemKind::Source, task.read().await);
             report(&context, "groups/target", ProblemKind::Target, task.write().await);
-            sleep(PERIOD.saturating_sub(started.elapsed()).max(PAUSE_MIN)).await;
+            let rest = clock::until_tick(started, PERIOD).saturating_sub(started.elapsed());
+            sleep(rest.max(PAUSE_MIN)).await;
         }
     };
 

@@ -42,7 +42,7 @@ pub(crate) async fn run(context: &Arc<Context>, gauge: &Gauge, seat: &Seat) {
             );
         }
         let queues: usize = context.topics().values().map(|topic| topic.links.len()).sum();
-        tokio::time::sleep(PERIOD * (1 + queues / QUEUES_PER_PERIOD) as u32).await;
+        clock::tick(PERIOD * (1 + queues / QUEUES_PER_PERIOD) as u32).await;
     }
 }
 

@@ -9,6 +9,7 @@ use mirror::map::Retired;
 use mirror::report::ProblemKind;
 use protocol::body::mirrors::{ByQueue, Position, Registered, Registration};
 use protocol::reply::ReplyCode;
+use remoting::clock;
 
 use crate::context::{Context, Link};
 use crate::lag::Positions;
@@ -47,7 +48,7 @@ pub(crate) async fn run(context: &Arc<Context>) {
             .collect();
         sent = join_all(updates).await.into_iter().flatten().collect();
         let queues: usize = context.topics().values().map(|topic| topic.links.len()).sum();
-        tokio::time::sleep(PERIOD * (1 + queues / QUEUES_PER_PERIOD) as u32).await;
+        clock::tick(PERIOD * (1 + queues / QUEUES_PER_PERIOD) as u32).await;
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::report::Phase;
 use protocol::body::mirrors::{RELOCATION_KEY, Relocation, USAGE_KEY, Usage};
+use remoting::clock;
 use serde_json::json;
 use tracing::warn;
 
@@ -51,7 +52,7 @@ async fn watch(context: &Context, followers: &Followers) -> Found {
         if let Some(found) = join_all(looks).await.into_iter().find_map(|it| it.ok()?) {
             return found;
         }
-        tokio::time::sleep(PERIOD).await;
+        clock::tick(PERIOD).await;
     }
 }
 

@@ -71,7 +71,8 @@ pub(super) async fn run(context: &Context) {
                 stored = Some(leftovers);
             }
         }
-        if tokio::time::timeout(PAUSE, topics.changed()).await.is_ok() {
+        let pause = clock::until_tick(clock::instant(), PAUSE);
+        if tokio::time::timeout(pause, topics.changed()).await.is_ok() {
             survey.count_ms = 0;
         }
     }

@@ -210,7 +210,7 @@ impl Reader {
         match pull(site, &queue.broker, &request).await {
             // The topic is created with its first note.
             Err(failed) if *has_arrivals && failed.has_code(ReplyCode::TopicNotExist) => {
-                tokio::time::sleep(PAUSE * u32::from(waits)).await;
+                clock::tick(PAUSE * u32::from(waits)).await;
                 Ok(Page { records: Bytes::new(), next: 0, end: 0 })
             }
             outcome => outcome,
