@@ -14,7 +14,7 @@ use parquet_writer::{Column, Error, Kind, Value, Writer};
 use crate::columns::{Cell, Columns};
 
 /// A row group is smaller than usual, because it is in memory together with its batch and its file.
-const ROW_GROUP_BYTES: usize = parquet_writer::ROW_GROUP_BYTES / 2;
+const ROW_GROUP_BYTES: usize = parquet_writer::ROW_GROUP_BYTES / 4;
 
 /// The columns of a Parquet file if the target declares none. Readers rely on them, so they must not change.
 const DEFAULT_COLUMNS: [(&str, Kind); 9] = [

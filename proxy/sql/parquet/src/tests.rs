@@ -74,6 +74,19 @@ fn texts_and_nulls_keep_their_rows_in_large_row_groups() {
 }
 
 #[test]
+fn a_small_row_group_has_small_pages() {
+    let mut writer = Writer::new(Vec::new(), &[Column::new("t", Kind::Text)], 4 << 20).unwrap();
+    for row in 0..30_000 {
+        writer.push(&[Value::Text(&format!("{row:0100}"))]).unwrap();
+    }
+
+    let reader = SerializedFileReader::new(Bytes::from(writer.finish().unwrap())).unwrap();
+    let pages = reader.get_row_group(0).unwrap().get_column_page_reader(0).unwrap();
+    let largest = pages.map(|page| page.unwrap().buffer().len()).max().unwrap();
+    assert!(largest < 512 << 10, "{largest}");
+}
+
+#[test]
 fn invalid_columns_are_rejected() {
     let decimal = |precision, scale| vec![Column::new("d", Kind::Decimal { precision, scale })];
     let twins = vec![Column::new("a", Kind::Text), Column::new("A", Kind::Json)];

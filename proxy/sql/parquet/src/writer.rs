@@ -15,6 +15,8 @@ use crate::column::{Column, Kind, PRECISION_MAX, Value};
 
 /// A size of row groups that suits most readers and needs little memory.
 pub const ROW_GROUP_BYTES: usize = 16 << 20;
+/// The library copies a page several times while it compresses it, so a small row group needs small pages.
+const PAGES_PER_ROW_GROUP: usize = 16;
 pub const COLUMNS_MAX: usize = 2000;
 /// The limit of one text, JSON or bytes value. Parquet limits a page to 2 GiB.
 pub const VALUE_BYTES_MAX: usize = 1 << 30;
@@ -61,7 +63,12 @@ impl<W: Write + Send> Writer<W> {
         let fields = columns.iter().map(|column| column.to_parquet().map(Arc::new));
         let fields = fields.collect::<Result<_, _>>()?;
         let schema = Type::group_type_builder("schema").with_fields(fields).build()?;
-        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
+        let page_bytes = (row_group_bytes / PAGES_PER_ROW_GROUP).clamp(64 << 10, 1 << 20);
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::SNAPPY)
+            .set_data_page_size_limit(page_bytes)
+            .set_dictionary_page_size_limit(page_bytes)
+            .build();
         Ok(Self {
             file: SerializedFileWriter::new(output, Arc::new(schema), Arc::new(properties))?,
             columns: columns.to_vec(),
