@@ -24,7 +24,7 @@ use crate::service::Flows;
 use pair::Sites;
 use tracker::Tracker;
 
-/// The pause between two rounds, and between two looks at a mirror without flows.
+/// The period of the rounds, and of the looks at a mirror without flows.
 const PERIOD: Duration = Duration::from_millis(500);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 const FLOWS_AT_ONCE: usize = 8;
