@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use admin::scan::{Batch, Response, Source};
 use backend::Backend;
+use protocol::archives::RecordPlace;
 use protocol::body::MessageQueue;
 use protocol::read_queues::{QueueRead, ReadQueues};
-use protocol::record;
 use protocol::reply::ReplyCode;
 
 use crate::requests::TIMEOUT;
@@ -55,13 +55,13 @@ impl DirectQueue {
         let mut count = 0;
         let mut length = 0_usize;
         while length < records.len() {
-            let head = record::head(&records[length..]).ok()?;
+            let place = RecordPlace::of(&records[length..]).ok()?;
             if count == messages {
-                next = head.queue_offset;
+                next = place.queue_offset;
                 break;
             }
             count += 1;
-            length += head.size;
+            length += place.bytes;
         }
         records.truncate(length);
         if count > 0 {
