@@ -329,6 +329,8 @@ fn groups_are_the_same_with_the_hash_table_as_with_sorting() {
         "SELECT tag, @k, count(*) FROM # GROUP BY (2), 1 COLLATE NOCASE",
         "SELECT *, count(*) FROM (SELECT tag, @k FROM #) GROUP BY 2",
         "SELECT tag FROM # GROUP BY tag",
+        "SELECT tag, n FROM (SELECT tag, offset AS n FROM # ORDER BY offset DESC) GROUP BY tag",
+        "WITH newest AS (SELECT tag, offset AS n FROM # ORDER BY stored_ms DESC) SELECT tag, n FROM newest GROUP BY tag",
         "SELECT stored_ms, count(*), sum(length(key)) FROM # GROUP BY stored_ms",
         "SELECT tag, count(*), sum(e.key) FROM #, json_each(body, '$.all') e WHERE e.value IS NOT 3 GROUP BY 1",
         "SELECT tag, count(*), count(column1) FROM # LEFT JOIN (VALUES (1), (1), (2)) ON column1 = offset % 4 GROUP BY 1",

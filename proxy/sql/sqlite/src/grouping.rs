@@ -22,7 +22,7 @@ use crate::tokens::{Kind, Token, tokens};
 /// With the first three, SQLite can test a condition after the last table. The others differ between two evaluations.
 const EXCLUDED: [&str; 5] = ["exists", "right", "full", "random", "randomblob"];
 /// Where aggregates can stand, these words change the rows that an aggregate gets.
-const EXCLUDED_BESIDE_AGGREGATES: [&str; 5] = ["select", "values", "over", "filter", "order"];
+const EXCLUDED_BESIDE_AGGREGATES: [&str; 4] = ["select", "values", "over", "filter"];
 
 /// Prepares a valid query with the rewrite, at most once for a connection. Returns `None` if the rewrite does not apply.
 pub fn prepare<'c>(
@@ -48,7 +48,10 @@ fn rewrite(sql: &str, is_aggregate: &dyn Fn(&str) -> bool) -> Option<(String, La
     let is_excluded = tokens.iter().any(|token| {
         token.kind != Kind::String && EXCLUDED.contains(&&*token.unquoted().to_ascii_lowercase())
     });
-    if !is_outermost || select.is_compound || is_excluded {
+    // In a join, SQLite drops the order of a subquery, which decides the row that a bare column comes from.
+    let has_inner_order =
+        (0..tokens.len()).any(|at| is(&tokens, at, &["order"]) && select.order != Some(at));
+    if !is_outermost || select.is_compound || is_excluded || has_inner_order {
         return None;
     }
     let group = clause(&tokens, &select, "group")?;
@@ -65,7 +68,7 @@ fn rewrite(sql: &str, is_aggregate: &dyn Fn(&str) -> bool) -> Option<(String, La
     let mut edits = Vec::new();
     let mut other_functions = BTreeSet::new();
     for at in (select.span.start + 1..from).chain(group..select.span.end) {
-        if is(&tokens, at, &EXCLUDED_BESIDE_AGGREGATES) && select.order != Some(at) {
+        if is(&tokens, at, &EXCLUDED_BESIDE_AGGREGATES) {
             return None;
         }
         if tokens[at].kind == Kind::Symbol || !is(&tokens, at + 1, &["("]) {
