@@ -434,12 +434,14 @@ impl Plan {
                 targets.filter(|compiled| !compiled.target.has_own_reader()).cloned().collect()
             }
             Reader::Rule { bus, rule } => {
-                let compiled = self.rule(bus, rule).filter(|compiled| compiled.matches(event));
+                let compiled =
+                    self.rule(bus, rule).filter(|compiled| compiled.matches_for_own_reader(event));
                 let targets = compiled.iter().flat_map(|compiled| &compiled.targets);
                 targets.filter(|compiled| !compiled.target.has_own_reader()).cloned().collect()
             }
             Reader::Target { bus, rule, target } => {
-                let compiled = self.rule(bus, rule).filter(|compiled| compiled.matches(event));
+                let compiled =
+                    self.rule(bus, rule).filter(|compiled| compiled.matches_for_own_reader(event));
                 let targets = compiled.iter().flat_map(|compiled| &compiled.targets);
                 targets.filter(|compiled| compiled.target.name == *target).cloned().collect()
             }
@@ -536,6 +538,25 @@ mod tests {
         let all: Vec<String> = readers.keys().flat_map(paths).collect();
         assert_eq!(all.len(), 4, "each target has one reader: {all:?}");
         assert!(plan.matching(&bus, &Event::new("1", "/s", "b")).is_empty());
+    }
+
+    #[test]
+    fn a_rule_with_its_own_reader_follows_its_current_filter() {
+        let reader = Reader::Rule { bus: "default".to_owned(), rule: "own".to_owned() };
+        let data = r#"{"items": [{"sku": "a", "count": 1}, {"sku": "b", "count": 2}]}"#;
+        let event = Event { data: Some(data.into()), ..Event::new("1", "/s", "a") };
+        let mut plan = plan(&[]);
+        for (mut settings, targets) in [
+            (json!({"pattern": {"data": {"items": {"sku": ["b"], "count": [2]}}}}), 1),
+            (json!({"pattern": {"data": {"items": {"sku": ["b"], "count": [1]}}}}), 0),
+            (json!({"pattern": null, "tags": "a"}), 1),
+            (json!({"pattern": null, "tags": "b"}), 0),
+        ] {
+            settings["ownPosition"] = true.into();
+            plan.change("rule/default/own", Some(rule("own", settings.clone()).into()));
+            assert_eq!(plan.rules("default").len(), 1, "{settings}");
+            assert_eq!(plan.matching(&reader, &event).len(), targets, "{settings}");
+        }
     }
 
     #[test]

@@ -2,11 +2,12 @@
 //! for every event.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use connector::{CompiledTarget, Connector};
 use events::event::Event;
 use events::filter::{Filter, Language};
+use events::matcher::Matcher;
 use events::pattern::{Dialect, Explanation};
 use events::rule::{Destination, Invalid, Rule, State};
 use events::schedule::{self, Schedule};
@@ -20,6 +21,8 @@ pub(crate) struct CompiledRule {
     pub(crate) rule: Rule,
     /// The rule's event filter. It matches no event if the rule has only a schedule.
     pub(crate) filter: Filter,
+    /// See [`Self::matches_for_own_reader`]. Its tables are large, so other rules have none.
+    matcher: OnceLock<Box<Matcher<()>>>,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) targets: Vec<Arc<CompiledTarget>>,
 }
@@ -56,7 +59,7 @@ impl CompiledRule {
             let compiled = CompiledTarget::new(table, &rule, target.clone());
             targets.push(Arc::new(compiled.map_err(|invalid| invalid.in_target(at))?));
         }
-        Ok(Self { rule, filter, schedule, targets })
+        Ok(Self { rule, filter, matcher: OnceLock::new(), schedule, targets })
     }
 
     /// Fills in the URL, method, connection and rate of each target that refers to an API
@@ -80,6 +83,17 @@ impl CompiledRule {
 
     pub(crate) fn matches(&self, event: &Event) -> bool {
         self.filter.matches(event)
+    }
+
+    /// Like [`Self::matches`], for a reader that gives every event of the bus to this rule. A
+    /// matcher reads only the fields that a pattern uses, instead of parsing the whole event.
+    pub(crate) fn matches_for_own_reader(&self, event: &Event) -> bool {
+        let matcher = self.matcher.get_or_init(|| {
+            let mut matcher = Matcher::new();
+            matcher.insert((), &self.filter);
+            Box::new(matcher)
+        });
+        !matcher.matches(event).is_empty()
     }
 
     /// Whether another version of this rule selects the same events of the bus.
