@@ -15,6 +15,11 @@ const ENTRY_BYTES: usize = 96;
 /// An upper limit for the bytes of an operation besides its key and value.
 const OPERATION_BYTES: usize = 12;
 
+/// From this number of written keys on, and from this share of all entries, one pass through the map finds the written
+/// entries faster than a search for each.
+const PASS_KEYS_MIN: usize = 256;
+const PASS_SHARE_MIN: usize = 16;
+
 const PUT: u8 = 0;
 const REMOVE: u8 = 1;
 const REMOVE_PREFIX: u8 = 2;
@@ -139,12 +144,23 @@ impl Store {
         for (operation, key) in std::mem::take(&mut self.removed) {
             encoder.key(operation, &key);
         }
-        let written = std::mem::take(&mut self.written).into_iter();
-        for key in written.filter(|key| Rc::strong_count(key) > 1) {
-            let entry = self.entries.get_mut(&key);
-            if let Some(entry) = entry.filter(|entry| entry.status != Status::Saved) {
+
+        let mut save = |key: &[u8], entry: &mut Entry| {
+            if entry.status != Status::Saved {
                 entry.status = Status::Saved;
-                encoder.put(&key, &entry.value);
+                encoder.put(key, &entry.value);
+            }
+        };
+        let written = std::mem::take(&mut self.written);
+        if written.len() >= PASS_KEYS_MIN.max(self.entries.len() / PASS_SHARE_MIN) {
+            for (key, entry) in &mut self.entries {
+                save(key, entry);
+            }
+        } else {
+            for key in written.iter().filter(|&key| Rc::strong_count(key) > 1) {
+                if let Some(entry) = self.entries.get_mut(key) {
+                    save(key, entry);
+                }
             }
         }
         self.changes_bytes = 0;
@@ -259,6 +275,31 @@ impl Encoder<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_record_of_few_or_many_changes_has_exactly_the_changed_entries() {
+        let mut store = Store::default();
+        let mut copy = Store::default();
+        for (value, step) in [(b"a", 1), (b"b", 3), (b"c", 100)] {
+            let keys = (0..3000_u16).rev().step_by(step).map(u16::to_be_bytes);
+            for key in keys.clone() {
+                store.put(&key, value);
+            }
+            store.put(b"gone", value);
+            store.remove(b"gone");
+
+            let bytes_max = store.changes_bytes();
+            let mut record = Vec::new();
+            store.write_changes(&mut record);
+            let mut changed = Store::default();
+            changed.replay(Reader(&record)).unwrap();
+            copy.replay(Reader(&record)).unwrap();
+
+            assert!(record.len() <= bytes_max, "{step}");
+            assert_eq!(changed.scan(b"").count(), keys.count(), "{step}");
+            assert!(copy.scan(b"").eq(store.scan(b"")), "{step}");
+        }
+    }
 
     #[test]
     fn the_records_of_every_short_series_of_changes_restore_the_entries() {
