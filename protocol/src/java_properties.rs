@@ -81,6 +81,10 @@ fn split(line: &str) -> (&str, &str) {
 }
 
 fn unescape(text: &str) -> String {
+    if !text.contains('\\') {
+        return text.to_owned();
+    }
+
     let mut units: Vec<u16> = Vec::new();
     let mut rest = text.chars();
     let put = |units: &mut Vec<u16>, character: char| {
