@@ -6,6 +6,7 @@ use bytes::Bytes;
 use flate2::write::ZlibEncoder;
 
 use crate::fnv;
+use crate::formatting::formatted;
 
 /// The property of a packed message, whose body is the event's properties followed by its data, compressed together.
 /// The value is the length of the properties in bytes.
@@ -16,7 +17,7 @@ pub fn delivery_id(bus: &str, queue: &str, offset: i64, rule: &str, target: &str
     let offset = offset.to_string();
     let parts = [bus, queue, &offset, rule, target];
     let reversed = [target, rule, &offset, queue, bus];
-    format!("{:016x}{:016x}", hash(&parts), hash(&reversed))
+    formatted(32, format_args!("{:016x}{:016x}", hash(&parts), hash(&reversed)))
 }
 
 /// The consumer group whose offsets record which dead letters of a target have been redriven.

@@ -14,6 +14,7 @@ pub mod enforcement;
 pub mod fields;
 pub mod flows;
 pub mod fnv;
+pub mod formatting;
 pub mod frame;
 pub mod header;
 pub mod id;

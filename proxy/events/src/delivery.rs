@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use protocol::deliveries::{delivery_id, hash};
+use protocol::formatting::formatted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -399,7 +400,8 @@ impl Fingerprint {
         rule: &str,
         target: &str,
     ) -> String {
-        delivery_id(bus, &format!("{queue}@{:016x}", self.0), offset, rule, target)
+        let marked = formatted(queue.len() + 17, format_args!("{queue}@{:016x}", self.0));
+        delivery_id(bus, &marked, offset, rule, target)
     }
 }
 

@@ -9,6 +9,7 @@ use backend::route::{Holder, Route};
 use backend::{Backend, Entry, Failed, PullResult, SendRequest, SendResult, refused};
 use protocol::attributes::KAFKA_NAME;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use protocol::formatting::formatted;
 use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
 use protocol::header::route::DeleteTopicFromNamesrv;
@@ -44,7 +45,7 @@ impl Queue {
     /// Returns `broker/id`. Callers store this text and derive ids from it, so the format must not
     /// change.
     pub fn text(&self) -> String {
-        format!("{}/{}", self.broker, self.id)
+        formatted(self.broker.len() + 4, format_args!("{}/{}", self.broker, self.id))
     }
 }
 

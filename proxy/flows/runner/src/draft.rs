@@ -5,6 +5,7 @@ use bytes::Bytes;
 use events::event::Event;
 use events::event::message::PLAIN;
 use flow::api::Failure;
+use protocol::formatting::formatted;
 use protocol::properties::{self, name};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record};
 use serde::{Deserialize, Serialize};
@@ -133,7 +134,9 @@ fn message_with_rest(event: &Event) -> Entry {
 pub(crate) fn wrap(tag: &str, envelope: &Envelope, inner: Entry) -> Entry {
     let Envelope { name, number, origin } = envelope;
     let (queue, offset) = origin.unwrap_or((u32::MAX, 0));
-    let address = format!("{name} {number} {queue} {offset} {}", inner.body.len());
+    let bytes = inner.body.len();
+    let address =
+        formatted(name.len() + 48, format_args!("{name} {number} {queue} {offset} {bytes}"));
     let mut outer = Vec::with_capacity(inner.properties.len() + 160);
     properties::append(&mut outer, name::TAGS, tag.as_bytes());
     let is_part = properties::contains(&inner.properties, large::PART);

@@ -9,6 +9,7 @@ use connector::{CompiledTarget, Delivery, EVENT_BYTES_MAX, SinkError, TopicMessa
 use events::event::Event;
 use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
+use protocol::formatting::formatted;
 use protocol::kafka::EMPTY_BODY;
 use protocol::naming::Name;
 use protocol::properties::{self, name};
@@ -536,13 +537,13 @@ impl Emitter {
         let flow = &self.instance.flow;
         let (id, resets) = flow.identity.lineage();
         let (queue, offset) = self.birthplace.or(origin).unwrap_or_default();
-        let place = format!("{id} {resets} {queue} {offset}");
+        let place = formatted(80, format_args!("{id} {resets} {queue} {offset}"));
         let target = &flow.plan.targets()[index].target.name;
 
         let mut parts = [&place, target, &event.source, &event.id].map(String::as_bytes);
         let first = names::hash(&parts);
         parts.reverse();
-        format!("{first:016x}{:016x}", names::hash(&parts))
+        formatted(32, format_args!("{first:016x}{:016x}", names::hash(&parts)))
     }
 
     fn choice(&self, key: Option<String>) -> Choice {

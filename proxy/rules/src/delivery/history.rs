@@ -29,6 +29,9 @@ const WAITING_MAX: usize = 100_000;
 /// The limits of one message: the number of entries, and the total size of their keys.
 const ENTRIES_MAX: usize = 200;
 const KEYS_BYTES_MAX: usize = 12 * 1024;
+const KEY_CHARS_MAX: usize = 256;
+/// The room for the JSON of most entries.
+const USUAL_ENTRY_BYTES: usize = 320;
 /// Entries are collected for this long before they are written together.
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
 /// The maximum number of messages that a query returns from one broker.
@@ -134,7 +137,7 @@ async fn write(backend: &Backend, entries: &[HistoryEntry]) -> Result<(), Failed
     while !rest.is_empty() {
         let mut keys = HashSet::with_capacity(ENTRIES_MAX);
         let mut bytes = 0;
-        let mut body = Vec::new();
+        let mut body = Vec::with_capacity(rest.len().min(ENTRIES_MAX) * USUAL_ENTRY_BYTES);
         let mut count = 0;
         for entry in rest.iter().take(ENTRIES_MAX) {
             let key = key(&entry.event);
@@ -167,7 +170,10 @@ async fn write(backend: &Backend, entries: &[HistoryEntry]) -> Result<(), Failed
 /// spaces.
 pub(crate) fn key(id: &str) -> &str {
     let word = id.split_whitespace().next().unwrap_or_default();
-    word.char_indices().nth(256).map_or(word, |(end, _)| &word[..end])
+    if word.len() <= KEY_CHARS_MAX {
+        return word;
+    }
+    word.char_indices().nth(KEY_CHARS_MAX).map_or(word, |(end, _)| &word[..end])
 }
 
 /// Returns the history entries of an event on a bus, oldest first. An id is unique only within its
