@@ -28,15 +28,17 @@ pub(super) struct Task {
     enrichment: Option<Enrichment>,
     /// Whether the step joins two streams, so that a result can have the position of its right event.
     has_pairs: bool,
+    /// Empty between two events. It keeps its room, because an output is large.
+    outputs: Vec<Output>,
 }
 
 impl Task {
     pub(super) fn new(task: flow_state::Task, inputs: Option<Inputs>) -> Self {
-        Self { task, inputs, enrichment: None, has_pairs: false }
+        Self { task, inputs, enrichment: None, has_pairs: false, outputs: Vec::new() }
     }
 
     pub(super) fn of_join(task: flow_state::Task, enrichment: Enrichment, has_pairs: bool) -> Self {
-        Self { task, inputs: None, enrichment: Some(enrichment), has_pairs }
+        Self { task, inputs: None, enrichment: Some(enrichment), has_pairs, outputs: Vec::new() }
     }
 
     fn convert(&self, output: Output) -> Option<Emitted> {
@@ -112,9 +114,11 @@ fn unreadable(payload: Vec<u8>) -> Event {
 
 impl Operator for Task {
     fn process(&mut self, key: &[u8], _: i64, payload: &[u8], emitted: &mut Vec<Emitted>) {
-        let mut outputs = Vec::new();
+        let mut outputs = std::mem::take(&mut self.outputs);
         self.task.process(key, payload, &mut outputs);
-        emitted.extend(outputs.into_iter().filter_map(|output| self.convert(output)));
+        emitted.reserve_exact(outputs.len());
+        emitted.extend(outputs.drain(..).filter_map(|output| self.convert(output)));
+        self.outputs = outputs;
     }
 
     fn advance(&mut self, watermark_ms: i64, emitted: &mut Vec<Emitted>) -> bool {

@@ -1,6 +1,7 @@
 //! The environment in which a step processes one event or timer, and its outputs.
 
 use events::event::Event;
+use protocol::formatting::formatted;
 
 use crate::error::Error;
 use crate::layout::{self, Due};
@@ -76,7 +77,8 @@ impl Context<'_> {
         let Origin { flow, step } = self.origin;
         let step = step.to_string();
         let id = hash(&[flow.as_str(), &step, self.key, identity].map(str::as_bytes));
-        let mut event = Event::new(format!("{id:032x}"), format!("/flows/{flow}"), kind);
+        let id = formatted(32, format_args!("{id:032x}"));
+        let mut event = Event::new(id, ["/flows/", flow.as_str()].concat(), kind);
         let subject = value::unquoted(self.key);
         let is_valid = !subject.is_empty() && !subject.contains(char::is_control);
         event.subject = (is_valid && self.key != "null").then(|| subject.into_owned());

@@ -224,7 +224,7 @@ fn pair(
         let stamp = payload::stamp(left.max(right).1)?;
         let mut event = payload::decode_event(left.1)?;
         let partner = payload::decode_event(right.1)?;
-        event.id = format!("{}-{}", event.id, partner.id);
+        event.id = [event.id.as_str(), "-", partner.id.as_str()].concat();
         context.join(event, Some(data_of(&partner)?), result_stamp(stamp, stamp.time_ms));
     }
     if let Some(name) = next {

@@ -87,6 +87,13 @@ impl Amount {
         }
     }
 
+    pub(crate) fn to_json(&self) -> String {
+        match self {
+            Self::Short { mantissa, scale: 0 } => mantissa.to_string(),
+            _ => self.to_decimal().to_string(),
+        }
+    }
+
     /// Reads a few digits, with an optional minus sign and point.
     fn parse_short(json: &str) -> Option<Self> {
         let digits = json.strip_prefix('-').unwrap_or(json);
@@ -150,7 +157,7 @@ mod tests {
                 sum.increase(&Amount::parse(second).unwrap());
 
                 let expected = parse(first).unwrap().plus(&parse(second).unwrap());
-                assert_eq!(restored(&sum).to_decimal().to_string(), expected.to_string());
+                assert_eq!(restored(&sum).to_json(), expected.to_string());
                 assert_eq!(stored(&sum), stored(&Amount::Long(expected)), "{first} + {second}");
             }
         }

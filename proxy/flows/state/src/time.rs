@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use protocol::formatting::formatted;
 
 use crate::error::Error;
 
@@ -24,8 +25,10 @@ pub(crate) fn format(time_ms: i64) -> String {
 /// Formats a time as RFC 3339, with the offset that the zone has at that time.
 pub(crate) fn format_in(time_ms: i64, zone: Option<&TimeZone>) -> String {
     match (Timestamp::from_millisecond(time_ms), zone) {
-        (Ok(time), Some(zone)) => time.display_with_offset(zone.to_offset(time)).to_string(),
-        (Ok(time), None) => time.to_string(),
+        (Ok(time), Some(zone)) => {
+            formatted(32, format_args!("{}", time.display_with_offset(zone.to_offset(time))))
+        }
+        (Ok(time), None) => formatted(24, format_args!("{time}")),
         (Err(_), _) => format!("{time_ms} ms"),
     }
 }

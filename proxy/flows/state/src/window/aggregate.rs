@@ -174,7 +174,7 @@ impl<'a> Partial<'a> {
             (Self::Sum(sum, count), Function::Avg) => {
                 sum.to_decimal().average(count.unsigned_abs()).to_string()
             }
-            (Self::Sum(sum, _), _) => sum.to_decimal().to_string(),
+            (Self::Sum(sum, _), _) => sum.to_json(),
             (Self::Value(json, _), _) => (*json).to_owned(),
         }
     }

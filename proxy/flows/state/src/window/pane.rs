@@ -248,7 +248,7 @@ impl<'a> Panes<'a> {
                 merged.merge(partial, aggregate.function);
             }
         }
-        let mut members = String::new();
+        let mut members = String::with_capacity(32 * aggregates.len());
         let mut incomplete = Vec::new();
         let mut fields: Vec<_> = aggregates.iter().zip(partials).enumerate().collect();
         fields.sort_by_key(|(_, (aggregate, _))| aggregate.position);

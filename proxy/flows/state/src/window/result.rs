@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use events::event::SourceRecord;
 use jiff::tz::TimeZone;
+use protocol::formatting::formatted;
 
 use super::pane::{self, Content, Head, Panes, Select};
 use crate::context::Context;
@@ -72,8 +73,10 @@ impl Extent<'_> {
         let due_ms = context.due_ms;
         let event = |context: &Context<'_>, kind: &str, index: usize, members: &str| {
             let closed_by = self.closed_by.unwrap_or_default();
-            let identity = format!("{start_ms} {due_ms} {closed_by} {index} {first_id}");
-            context.new_event(kind, &identity, end_ms.min(due_ms), format!("{{{common}{members}}}"))
+            let identity =
+                formatted(80, format_args!("{start_ms} {due_ms} {closed_by} {index} {first_id}"));
+            let data = ["{", common.as_str(), members, "}"].concat();
+            context.new_event(kind, &identity, end_ms.min(due_ms), data)
         };
         match results {
             Ok(results) => {
@@ -105,13 +108,16 @@ impl Extent<'_> {
 
     fn members(&self, key: &str) -> String {
         let [start, end] = [self.start_ms, self.end_ms].map(|ms| time::format_in(ms, self.zone));
-        let closed_by = self.closed_by.map_or_else(|| "null".to_owned(), |by| format!("\"{by}\""));
+        let (quote, closed_by) = self.closed_by.map_or(("", "null"), |by| ("\"", by));
         let is_final = match (self.has_early_results, self.closed_by) {
             (_, None) => r#","final":false"#,
             (false, Some(_)) => "",
             (true, Some(_)) => r#","final":true"#,
         };
-        format!(r#""key":{key},"start":"{start}","end":"{end}","closedBy":{closed_by}{is_final}"#)
+        let members = format_args!(
+            r#""key":{key},"start":"{start}","end":"{end}","closedBy":{quote}{closed_by}{quote}{is_final}"#
+        );
+        formatted(key.len() + 128, members)
     }
 }
 

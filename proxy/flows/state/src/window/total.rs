@@ -13,6 +13,14 @@ pub(super) struct Total<'a> {
     pub(super) ttl_ms: Option<i64>,
 }
 
+/// The fields of a stored head that describe a result.
+#[derive(Debug, Clone, Copy)]
+struct Summary {
+    first_ms: i64,
+    last_ms: i64,
+    events: u64,
+}
+
 impl Total<'_> {
     /// Adds or subtracts a sample. The result follows at once, or at `early_ms`.
     pub(super) fn add(
@@ -32,6 +40,7 @@ impl Total<'_> {
         let old_ms = head.last_ms;
         let last_ms = head.last_ms.max(time_ms);
         (head.first_ms, head.last_ms) = (head.first_ms.min(time_ms), last_ms);
+        let summary = Summary { first_ms: head.first_ms, last_ms, events: head.events + 1 };
         let addition = self.content.add(context, None, head, sample, order)?;
         // The next row may hide the fault, so its dead letter cannot wait for the next result.
         let is_faulty = sample.subtracts && addition.is_impossible;
@@ -41,10 +50,10 @@ impl Total<'_> {
             context.set_timer(context.due_ms.max(last_ms + ttl_ms), Due::Timer, &[]);
         }
         match early_ms {
-            _ if is_faulty => self.fire(context, Due::EarlyResult)?,
+            _ if is_faulty => self.emit(context, summary, false)?,
             Some(early_ms) => context.set_timer(early_ms, Due::EarlyResult, &[]),
             None if sample.is_quiet => {}
-            None => self.fire(context, Due::EarlyResult)?,
+            None => self.emit(context, summary, false)?,
         }
         Ok(())
     }
@@ -65,6 +74,11 @@ impl Total<'_> {
             }
             _ => {}
         }
+        self.emit(context, Summary { first_ms, last_ms, events }, ends)
+    }
+
+    fn emit(&self, context: &mut Context<'_>, summary: Summary, ends: bool) -> Result<(), Error> {
+        let Summary { first_ms, last_ms, events } = summary;
         let extent = Extent {
             panes: &[TOTAL],
             start_ms: first_ms,
