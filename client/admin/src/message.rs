@@ -115,7 +115,12 @@ impl Message {
 
     /// The properties in their stored form.
     pub fn encoded_properties(&self) -> Vec<u8> {
-        properties::encode(self.properties.iter().map(|(name, value)| (&**name, &**value)))
+        let sizes = self.properties.iter().map(|(name, value)| name.len() + value.len() + 2);
+        let mut stored = Vec::with_capacity(sizes.sum());
+        for (name, value) in &self.properties {
+            properties::append(&mut stored, name, value.as_bytes());
+        }
+        stored
     }
 
     /// The id that commands show: the unique id, or the offset id of a message that has none.

@@ -410,7 +410,8 @@ impl MessageImport {
         let delay = delay_ms.filter(|ms| *ms > 0).map(|ms| ms.to_string());
         draft.properties.extend(delay.map(|ms| (property::TIMER_DELAY_MS.to_owned(), ms)));
         draft.properties.insert(property::UNIQ_KEY.to_owned(), id.clone());
-        let mut properties = Vec::new();
+        let sizes = draft.properties.iter().map(|(name, value)| name.len() + value.len() + 2);
+        let mut properties = Vec::with_capacity(sizes.sum());
         for (name, value) in draft.ordered_properties() {
             let is_valid =
                 |text: &str| !text.is_empty() && text.bytes().all(|it| it > properties::VALUE_END);

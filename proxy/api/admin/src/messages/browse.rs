@@ -213,7 +213,7 @@ fn select_some(
     broker: &str,
     batch: &mut Vec<admin::message::Message>,
 ) -> Vec<Result<Message>> {
-    let mut selected = Vec::new();
+    let mut selected = Vec::with_capacity(batch.len());
     let mut bytes = 0;
     batch.retain(|message| {
         if bytes >= DECODED_BYTES_MAX {

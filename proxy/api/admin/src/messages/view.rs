@@ -172,9 +172,11 @@ impl View {
     /// The body of `record` must be decompressed.
     fn of(&self, broker: &str, record: &Record<'_>, decoded: Option<&Reading>) -> Message {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let pairs = properties::pairs(record.properties);
-        let properties: BTreeMap<_, _> =
-            pairs.map(|(name, value)| (text(name), text(value))).collect();
+        // `collect` would first build and sort a list, which costs more than a few insertions.
+        let mut properties = BTreeMap::new();
+        for (name, value) in properties::pairs(record.properties) {
+            properties.insert(text(name), text(value));
+        }
         let offset_id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
         let queue = record.queue_id;
         let offset = record.queue_offset;
