@@ -14,8 +14,9 @@ use crate::types::Scalar;
 
 /// Fewer rows are inserted faster without `COPY`.
 pub(super) const COPY_ROWS_MIN: usize = 16;
-/// The number of parameters after which a statement ends. The protocol allows 65,535.
-const PARAMETERS_MAX: usize = 8000;
+/// The number of parameters after which a statement ends. The server parses a statement once for all its repetitions,
+/// so a longer one costs more for each row.
+const PARAMETERS_MAX: usize = 1000;
 const COPY_MESSAGE_BYTES: usize = 64 * 1024;
 /// The error of `ntile(0)`, by which an update of a missing row stops the statements that are already sent.
 pub(super) const MISSING_ROW: &str = "22014";
