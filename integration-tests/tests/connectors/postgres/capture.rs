@@ -156,6 +156,32 @@ fn a_copy_equals_its_source_after_random_writes_and_kills() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn each_of_many_small_tables_is_copied_with_its_own_columns() {
+    let server = Postgres::start(&["shop", "copy"], &[]);
+    let cluster = Cluster::standalone(&[]);
+    // There are more tables than one query describes, and the first one is empty.
+    let creations = (0..45).map(|n| {
+        format!(
+            "CREATE TABLE t{n} (id int PRIMARY KEY, c{n} varchar(1{n}));
+             INSERT INTO t{n} SELECT id, 'of {n}' FROM generate_series(1, {n}) id;"
+        )
+    });
+    server.sql("shop", &creations.collect::<String>());
+
+    let source = server.end("shop", json!({"tables": "public.*"}));
+    let target =
+        server.end("copy", json!({"table": TABLE_PATH, "mode": "cdc", "evolveSchema": true}));
+    save_flow(&cluster, "copy", &source, &[target]);
+
+    let columns = "SELECT table_name, column_name, character_maximum_length
+        FROM information_schema.columns WHERE table_name ~ '^t[0-9]+$' ORDER BY 1, 2";
+    server.wait_for_copy(&cluster, "copy", columns);
+    let rows: String = (0..45).map(|n| digest(&format!("t{n}")) + ";").collect();
+    server.wait_for_copy(&cluster, "copy", &rows);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn an_idle_source_frees_the_log() {
     let (server, cluster) =
         start("CREATE TABLE quiet (id int PRIMARY KEY); CREATE TABLE busy (id int)");

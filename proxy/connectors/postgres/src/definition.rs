@@ -7,7 +7,7 @@ use connector::{ColumnKind, ColumnShape, Shape, TableName};
 
 use crate::client::{Client, Error, Record, Result};
 use crate::sql::{identifier, list, literal};
-use crate::types::{Scalar, Type, base_of};
+use crate::types::{BASE_TYPE, Scalar, Type};
 
 /// The settings on which the text of values depends.
 pub(crate) const FORMATS: [(&str, &str); 7] = [
@@ -22,6 +22,8 @@ pub(crate) const FORMATS: [(&str, &str); 7] = [
 
 /// A page ends behind the row with which its values of variable length reach this size.
 pub(crate) const PAGE_BYTES_MAX: usize = 1 << 20;
+/// The number of tables whose definitions one query reads.
+pub(crate) const DEFINITIONS_MAX: usize = 20;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Definition {
@@ -55,7 +57,40 @@ impl Definition {
         name: &TableName,
         patterns: Option<&TablePatterns>,
     ) -> Result<Option<Self>> {
-        let mut records = client.query(&columns_query(name, patterns.is_some())).await?;
+        Ok(Self::load_all(client, &[name], patterns).await?.pop().flatten())
+    }
+
+    /// The same for each of at most [`DEFINITIONS_MAX`] names. The server needs much longer to plan the query than to
+    /// run it for one table.
+    pub(crate) async fn load_all(
+        client: &mut Client,
+        names: &[&TableName],
+        patterns: Option<&TablePatterns>,
+    ) -> Result<Vec<Option<Self>>> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut tables: Vec<Vec<Record>> = names.iter().map(|_| Vec::new()).collect();
+        for record in client.query(&columns_query(names, patterns.is_some())).await? {
+            let place: usize = record.parsed(18)?;
+            tables.get_mut(place).ok_or_else(Error::malformed)?.push(record);
+        }
+
+        let mut definitions = Vec::with_capacity(names.len());
+        for (place, records) in tables.into_iter().enumerate() {
+            definitions.push(Self::read(client, names[place], records, patterns).await?);
+        }
+        Ok(definitions)
+    }
+
+    /// `records` are the table's rows of [`columns_query`].
+    async fn read(
+        client: &mut Client,
+        name: &TableName,
+        mut records: Vec<Record>,
+        patterns: Option<&TablePatterns>,
+    ) -> Result<Option<Self>> {
         let Some(first) = records.first() else { return Ok(None) };
         let oid = first.parsed::<u32>(0)?;
         let is_full = first.flag(1);
@@ -265,34 +300,38 @@ async fn children(
 
 /// With `is_source`, it leaves out the generated columns that replication does not send. Only the partitions of a
 /// table remember the value that an added column has given to their rows.
-fn columns_query(name: &TableName, is_source: bool) -> String {
+fn columns_query(names: &[&TableName], is_source: bool) -> String {
+    let wanted = list(names.iter().enumerate().map(|(place, name)| {
+        format!("({place}, {}::name, {}::name)", literal(&name.0), literal(&name.1))
+    }));
     format!(
         "SET LOCAL search_path = pg_catalog;
          SELECT c.oid, relreplident = 'f', relkind = 'r' AND relhassubclass, attname,
-           array_position(indkey[0:indnkeyatts - 1], attnum), base.oid, base.arrays, base.schema,
+           array_position(indkey[0:indnkeyatts - 1], attnum), base.oid, base.arrays,
+           (SELECT typnamespace::regnamespace FROM pg_type WHERE oid = base.oid),
            format_type(atttypid, atttypmod), format_type(atttypid, -1), attnotnull,
-           atthasdef OR atthasmissing OR attidentity <> '' OR y.typdefault IS NOT NULL
+           atthasdef OR atthasmissing OR attidentity <> ''
+             OR (SELECT typdefault IS NOT NULL FROM pg_type WHERE oid = atttypid)
              OR {is_source} AND relkind = 'p'
                 AND attname IN (SELECT m.attname FROM pg_attribute m WHERE m.atthasmissing AND m.attinhcount > 0),
            (SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
            (SELECT typname FROM pg_type WHERE oid = base.oid),
            CASE WHEN base.arrays = 0 AND base.oid IN (17, 25, 1042, 1043) THEN 'octet_length'
                 WHEN attlen < 0 THEN 'pg_column_size' END,
-           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END, attgenerated <> '', attnum
-         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid
-           JOIN pg_type y ON y.oid = atttypid
+           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END, attgenerated <> '', attnum, place
+         FROM (VALUES {wanted}) wanted(place, schema, name)
+           JOIN pg_namespace n ON nspname = wanted.schema
+           JOIN pg_class c ON relname = wanted.name AND relnamespace = n.oid
+           JOIN pg_attribute ON attrelid = c.oid
            LEFT JOIN LATERAL (
              SELECT indkey, indnkeyatts FROM pg_index WHERE indrelid = c.oid AND indisvalid
                AND (indimmediate OR NOT {is_source})
                AND (indisprimary OR (indisreplident AND relreplident = 'i')) ORDER BY indisprimary LIMIT 1) i ON true,
-           {}
-         WHERE nspname = {} AND relname = {} AND relkind IN ('r', 'p', 'v', 'f') AND attnum > 0 AND NOT attisdropped
+           {BASE_TYPE}
+         WHERE relkind IN ('r', 'p', 'v', 'f') AND attnum > 0 AND NOT attisdropped
            AND (NOT {is_source} OR attgenerated = ''
                 OR (attgenerated = 's' AND current_setting('server_version_num')::int >= 180000))
-         ORDER BY attnum",
-        base_of("atttypid"),
-        literal(&name.0),
-        literal(&name.1),
+         ORDER BY attnum"
     )
 }
 

@@ -28,26 +28,22 @@ pub(crate) enum Scalar {
     Text,
 }
 
-/// The row `y` of the type `chain.oid`. For a plain join, the server reads all types, and it has two for each table.
-pub(crate) const TYPE_OF_CHAIN: &str =
-    "LATERAL (SELECT * FROM pg_catalog.pg_type own WHERE own.oid = chain.oid OFFSET 0) y";
-
-/// A lateral subquery named `base` for the type with this OID. [`Type::read`] reads its columns `oid` and `arrays`. Its
-/// column `schema` is the quoted schema of the type, which also has the type's operators.
-pub(crate) fn base_of(oid: &str) -> String {
-    format!(
-        "LATERAL (
-           WITH RECURSIVE chain(oid, depth, arrays) AS (
-             SELECT {oid}, 0, 0
-             UNION ALL
-             SELECT CASE y.typtype WHEN 'd' THEN y.typbasetype ELSE y.typelem END, depth + 1,
-                    arrays + (y.typtype <> 'd')::int
-             FROM chain, {TYPE_OF_CHAIN}
-             WHERE y.typtype = 'd' OR (y.typinput = 'pg_catalog.array_in'::regproc AND y.typdelim = ','))
-           SELECT chain.oid, arrays, y.typnamespace::regnamespace::text AS schema
-           FROM chain LEFT JOIN {TYPE_OF_CHAIN} ON true ORDER BY depth DESC LIMIT 1) base"
-    )
-}
+/// A lateral subquery named `base` for the type in `atttypid` and `atttypmod`. [`Type::read`] reads its columns `oid`
+/// and `arrays`. `plain` is the name of the column's type without its domains.
+///
+/// `OFFSET 0` prevents a plain join, for which the server reads all types. It has two for each table.
+pub(crate) const BASE_TYPE: &str = "LATERAL (
+    WITH RECURSIVE chain(oid, depth, arrays, plain) AS (
+      SELECT atttypid, 0, 0, format_type(atttypid, atttypmod)
+      UNION ALL
+      SELECT CASE y.typtype WHEN 'd' THEN y.typbasetype ELSE y.typelem END, depth + 1,
+             arrays + (y.typtype <> 'd')::int,
+             CASE WHEN y.typtype = 'd' AND arrays = 0 THEN format_type(y.typbasetype, y.typtypmod) ELSE plain END
+      FROM chain, LATERAL (
+        SELECT typtype, typbasetype, typtypmod, typelem FROM pg_catalog.pg_type own
+        WHERE own.oid = chain.oid AND (typtype = 'd' OR (typinput = 'pg_catalog.array_in'::regproc AND typdelim = ','))
+        OFFSET 0) y)
+    SELECT oid, arrays, plain FROM chain ORDER BY depth DESC LIMIT 1) base";
 
 impl Type {
     /// Reads `base.oid` from the column `at`, and `base.arrays` from the next one.

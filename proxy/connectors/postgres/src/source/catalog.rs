@@ -161,13 +161,25 @@ impl Candidate {
         session: &mut Session,
         config: &Config,
     ) -> Result<Option<Definition>> {
-        let found = Definition::load(&mut session.client, &self.root_name, Some(&config.patterns));
-        let mut found = found.await?.filter(|it| it.oid == self.root);
-        if let Some(definition) = found.as_mut().filter(|_| self.is_child()) {
-            definition.restrict(&self.name);
-        }
-        Ok(found)
+        Ok(define_all(session, config, &[self]).await?.pop().flatten())
     }
+}
+
+/// [`Candidate::define`] for each of these tables, with one query.
+pub(super) async fn define_all(
+    session: &mut Session,
+    config: &Config,
+    tables: &[&Candidate],
+) -> Result<Vec<Option<Definition>>> {
+    let names: Vec<&TableName> = tables.iter().map(|table| &table.root_name).collect();
+    let mut all = Definition::load_all(&mut session.client, &names, Some(&config.patterns)).await?;
+    for (table, found) in tables.iter().zip(&mut all) {
+        *found = found.take().filter(|it| it.oid == table.root);
+        if let Some(definition) = found.as_mut().filter(|_| table.is_child()) {
+            definition.restrict(&table.name);
+        }
+    }
+    Ok(all)
 }
 
 fn check_children(tables: &mut [Candidate]) {

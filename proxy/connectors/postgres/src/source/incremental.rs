@@ -14,7 +14,7 @@ use connector::CHUNK_BYTES_MAX;
 use events::event::Event;
 use remoting::clock;
 
-use super::catalog::Candidate;
+use super::catalog::{self, Candidate};
 use super::config::{Config, Session};
 use super::output::Output;
 use super::position::{Due, Lsn};
@@ -23,6 +23,7 @@ use super::slot;
 use super::table::Table;
 use super::visibility::{self, Visibility};
 use crate::client::{Error, Message, QUERY_TIMEOUT, Result, within};
+use crate::definition::DEFINITIONS_MAX;
 use crate::sql::literal;
 
 const PAGE_ROWS_MAX: usize = 4096;
@@ -31,7 +32,6 @@ const PAGE_ROWS_MIN: usize = 16;
 const PAGE_TIME: Duration = Duration::from_millis(400);
 /// The position has the name of each table whose snapshot has begun.
 const JOBS_MAX: usize = 16;
-const DEFINITIONS_MAX: usize = 20;
 const VISIBILITY_ATTEMPTS: u32 = 40;
 const DEFERRED_BYTES_MAX: usize = 16 * CHUNK_BYTES_MAX;
 /// A reason for waiting is shown after this many ticks.
@@ -296,12 +296,13 @@ impl<'a> Incremental<'a> {
         output: &mut Output,
     ) -> Result<()> {
         self.undescribed.retain(|it| !oids.contains(it));
+        let tables: Vec<&Candidate> = tables.iter().filter(|it| oids.contains(&it.oid)).collect();
+        let definitions = catalog::define_all(session, self.config, &tables).await?;
+
         let mut defined = Vec::new();
-        for table in tables.iter().filter(|it| oids.contains(&it.oid)) {
-            if let Some(definition) = table.define(session, self.config).await? {
-                output.snapshots.recall(&definition.name, &definition.shape);
-                defined.push(Table::current(self.config, &definition));
-            }
+        for definition in definitions.into_iter().flatten() {
+            output.snapshots.recall(&definition.name, &definition.shape);
+            defined.push(Table::current(self.config, &definition));
         }
         self.awaited = Some((slot::mark(session).await?, Awaited::Definitions(defined)));
         Ok(())

@@ -9,6 +9,7 @@ use super::position::{Due, Lsn};
 use super::scan::Scan;
 use super::slot::{self, SLOT_WAIT};
 use crate::client::{Error, Message, Result};
+use crate::definition::{DEFINITIONS_MAX, Definition};
 use crate::tables;
 use crate::values::Cell;
 
@@ -25,10 +26,21 @@ pub(super) async fn read(
     let lsn = output.explain(SLOT_WAIT, slot::begin_snapshot(&mut session, config)).await?;
     // A sort would write the whole table to temporary files before it returns the first row.
     session.client.query("SET LOCAL enable_sort = off").await?;
-    while let Some(&oid) = output.position.pending.first() {
-        let table = tables.iter().find(|it| it.oid == oid).ok_or_else(Error::malformed)?;
-        match open(&mut session, config, table, lsn).await? {
-            Some(scan) => {
+    let mut pending = Vec::new();
+    for oid in &output.position.pending {
+        pending.push(tables.iter().find(|it| it.oid == *oid).ok_or_else(Error::malformed)?);
+    }
+
+    let mut definitions = Vec::new().into_iter();
+    for (place, &table) in pending.iter().enumerate() {
+        // The transaction sees the same catalog at any time, so definitions can be read ahead.
+        if place.is_multiple_of(DEFINITIONS_MAX) {
+            let next = &pending[place..pending.len().min(place + DEFINITIONS_MAX)];
+            definitions = catalog::define_all(&mut session, config, next).await?.into_iter();
+        }
+        match definitions.next().flatten() {
+            Some(definition) => {
+                let scan = open(&session, config, table, definition, lsn)?;
                 let copied = copy(&mut session, config, output, table, scan, lsn).await;
                 copied.map_err(|it| it.during(&format!("read the snapshot of {}", table.name)))?;
             }
@@ -49,7 +61,8 @@ pub(super) async fn sample(config: &Config, count: usize) -> Result<Vec<Event>> 
         if events.len() >= count {
             break;
         }
-        let Some(mut scan) = open(&mut session, config, &table, Lsn(0)).await? else { continue };
+        let Some(definition) = table.define(&mut session, config).await? else { continue };
+        let mut scan = open(&session, config, &table, definition, Lsn(0))?;
         let query = format!("{} LIMIT {}", scan.query(&[]), count - events.len());
         session.client.start(&query).await?;
         while let Some(message) = session.client.next_row().await? {
@@ -62,15 +75,15 @@ pub(super) async fn sample(config: &Config, count: usize) -> Result<Vec<Event>> 
 }
 
 /// The scan leaves out the table's children, because each of them has its own.
-async fn open(
-    session: &mut Session,
+fn open(
+    session: &Session,
     config: &Config,
     table: &Candidate,
+    mut definition: Definition,
     lsn: Lsn,
-) -> Result<Option<Scan>> {
-    let Some(mut definition) = table.define(session, config).await? else { return Ok(None) };
+) -> Result<Scan> {
     definition.restrict(&table.name);
-    Scan::new(definition, session, config, lsn, format!("{:X}-r{}", lsn.0, table.oid)).map(Some)
+    Scan::new(definition, session, config, lsn, format!("{:X}-r{}", lsn.0, table.oid))
 }
 
 async fn copy(
@@ -121,7 +134,7 @@ async fn lock(session: &mut Session, from: &str, oid: u32) -> Result<()> {
     let name = crate::sql::literal(from.strip_prefix("ONLY ").unwrap_or(from));
     let query = format!(
         "SET LOCAL search_path = pg_catalog; LOCK TABLE {from} IN ACCESS SHARE MODE;
-         SELECT FROM pg_class WHERE (oid = {oid} OR oid IN (SELECT relid FROM pg_partition_tree({oid})))
+         SELECT FROM pg_class WHERE oid = ANY ({oid}::oid || ARRAY(SELECT relid::oid FROM pg_partition_tree({oid})))
            AND (relfilenode <> pg_relation_filenode(oid) OR {name}::regclass <> {oid})"
     );
     if session.client.query(&query).await?.is_empty() {

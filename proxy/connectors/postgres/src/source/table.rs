@@ -9,7 +9,7 @@ use super::pgoutput::{Attribute, Relation};
 use crate::client::{Error, Result};
 use crate::definition::{Definition, column_id, kind_of};
 use crate::sql::list;
-use crate::types::{Type, base_of};
+use crate::types::{BASE_TYPE, Type};
 use crate::values::Cell;
 
 #[derive(Debug)]
@@ -225,12 +225,12 @@ async fn columns(
     current: &Shape,
 ) -> Result<(Vec<ColumnShape>, Vec<Type>)> {
     let query = format!(
-        "SELECT base.oid, base.arrays, format_type(type, modifier), (SELECT typname FROM pg_type WHERE oid = base.oid)
-         FROM unnest('{{{}}}'::oid[], '{{{}}}'::int[]) WITH ORDINALITY AS columns(type, modifier, number), {}
+        "SELECT base.oid, base.arrays, format_type(atttypid, atttypmod), (SELECT typname FROM pg_type WHERE oid = base.oid)
+         FROM unnest('{{{}}}'::oid[], '{{{}}}'::int[]) WITH ORDINALITY AS columns(atttypid, atttypmod, number),
+           {BASE_TYPE}
          ORDER BY number",
         list(attributes.iter().map(|it| it.type_oid.to_string())),
         list(attributes.iter().map(|it| it.type_modifier.to_string())),
-        base_of("type"),
     );
     let records = session.client.query(&query).await?;
     if records.len() != attributes.len() {

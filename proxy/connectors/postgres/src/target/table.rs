@@ -6,7 +6,7 @@ use connector::{ColumnShape, Shape};
 use super::values::Conversion;
 use crate::client::{Client, Error, Record, Result};
 use crate::sql::{identifier, literal};
-use crate::types::{Scalar, TYPE_OF_CHAIN, Type, base_of};
+use crate::types::{BASE_TYPE, Scalar, Type};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct TableName {
@@ -274,19 +274,15 @@ fn description(name: &TableName) -> String {
              (SELECT 'enum(' || string_agg(concat(E'\'', regexp_replace(enumlabel, E'[\\\\\']', E'\\&\\&', 'g'), E'\''), ',') || ')'
               FROM pg_enum WHERE enumtypid = atttypid),
              CASE atttypid WHEN 790 THEN format('numeric(%s,%s)', 19, scale(0::money::numeric)) END,
-             (WITH RECURSIVE chain(oid, modifier, depth) AS (
-                SELECT atttypid, atttypmod, 0 UNION ALL
-                SELECT typbasetype, typtypmod, depth + 1 FROM chain, {TYPE_OF_CHAIN} WHERE typtype = 'd')
-              SELECT format_type(oid, modifier) FROM chain ORDER BY depth DESC LIMIT 1)),
+             base.plain),
            format_type(atttypid, NULL), NOT attnotnull,
            coalesce((SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
                     (SELECT typname FROM pg_type WHERE oid = base.oid AND typname = 'citext')),
            has_cascades, is_stored, allows_copy AND is_plain, primary_key, quote_ident(current_user),
            format_type(atttypid, atttypmod), has_all_rows
-         FROM found JOIN pg_attribute ON attrelid = found.oid, {}
+         FROM found JOIN pg_attribute ON attrelid = found.oid, {BASE_TYPE}
          WHERE attnum > 0 AND NOT attisdropped ORDER BY attnum",
         literal(&name.quoted()),
-        base_of("atttypid"),
     )
 }
 
