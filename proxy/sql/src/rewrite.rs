@@ -171,7 +171,7 @@ fn string(token: &Token<'_>) -> Option<String> {
 }
 
 fn json_column(token: &Token<'_>) -> Option<&'static str> {
-    let name = Some(token.unquoted()).filter(|_| token.kind != Kind::String)?;
+    let name = (token.kind != Kind::String).then(|| token.unquoted())?;
     let mut columns = TABLES.iter().flat_map(|table| table.columns());
     Some(columns.find(|it| it.kind == Type::Json && it.name.eq_ignore_ascii_case(&name))?.name)
 }
