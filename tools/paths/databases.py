@@ -15,6 +15,7 @@ from inputs import (
     check,
     create,
     orders,
+    request,
     stored,
     topic_source,
     topic_target,
@@ -54,7 +55,9 @@ def run_flow(server: FerroMQ, database: Database, flow: dict[str, object], rows:
     """Runs a flow until the database `own` has this number of rows."""
 
     def has_ended() -> bool:
-        status = json.loads(server.run("flow", "show", "copy", "-o", "json"))
+        # The CPU time of a command would count, and the baseline needs none for waiting.
+        with server.http() as connection:
+            status = json.loads(request(connection, "GET flows/copy"))
         return bool(status["status"]["targets"][0]["written"] >= rows)
 
     with database.measure(server) as cost:
