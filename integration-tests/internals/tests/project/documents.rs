@@ -54,10 +54,11 @@ fn the_administration_knows_the_effect_of_each_broker_key() {
     }
     let path = workspace().join("client/admin/src/settings/keys.tsv");
     let wanted = rows.concat();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(&path, &wanted).unwrap();
-    }
     let is_current = std::fs::read_to_string(&path).unwrap() == wanted;
+    // The program includes this file, so each write makes Cargo build it again.
+    if !is_current && std::env::var_os("UPDATE_DOCS").is_some() {
+        return std::fs::write(&path, &wanted).unwrap();
+    }
     assert!(is_current, "{} is out of date; run this test with UPDATE_DOCS=1", path.display());
 }
 
