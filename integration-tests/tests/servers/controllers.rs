@@ -1,6 +1,6 @@
 //! The commands about controllers and replicas print what they print with RocketMQ, and a controller reports its failures.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use integration_tests::cluster::{self, Process};
 use integration_tests::demo::leading_controller;
 use integration_tests::scrape;
+use integration_tests::stock::free_port;
 use protocol::header::controller::ApplyBrokerId;
 
 const RECORDED: &str = include_str!("controllers.txt");
@@ -34,7 +35,7 @@ const MASKED_AFTER: [&str; 7] = [
 #[test]
 fn our_tool_prints_of_our_controller_what_the_stock_tool_prints_of_a_stock_one() {
     let data = tempfile::tempdir().unwrap();
-    let controller = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let controller = free_address();
     let address = controller.to_string();
     let peers = format!("n0-{controller}");
     let settings = [
@@ -101,6 +102,11 @@ fn agrees(command: &str, stock: &str, ours: &str) -> bool {
     paragraphs(stock) == paragraphs(ours)
 }
 
+/// An address for a controller, which must be known before its start. The kernel gives its port to no connection.
+pub(crate) fn free_address() -> SocketAddr {
+    ([127, 0, 0, 1], free_port().unwrap()).into()
+}
+
 /// Masked and sorted: stock prints brokers in the order of a hash of their addresses.
 fn paragraphs(text: &str) -> Vec<Vec<&str>> {
     let mut all: Vec<Vec<&str>> =
@@ -116,11 +122,6 @@ fn masked(line: &str) -> &str {
     }
     let end = MASKED_AFTER.into_iter().find_map(|mark| Some(line.find(mark)? + mark.len()));
     &line[..end.unwrap_or(line.len())]
-}
-
-/// An address on loopback that was free a moment ago.
-fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
 /// Starts `role` with a controller whose files cannot grow beyond a few KiB, and has it write until that fails.
@@ -174,8 +175,7 @@ fn a_nameserver_whose_controller_cannot_write_is_neither_live_nor_ready() {
 #[test]
 fn the_leader_logs_one_line_when_a_controller_goes_and_one_when_it_returns() {
     let data = tempfile::tempdir().unwrap();
-    let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses = listeners.map(|listener| listener.local_addr().unwrap());
+    let addresses = [(); 3].map(|()| free_address());
     let peers: Vec<String> = (0..3).map(|at| format!("n{at}-{}", addresses[at])).collect();
     let start = |at: usize| {
         let mut command = cluster::ferromq();

@@ -4,8 +4,6 @@
 #[allow(dead_code, reason = "the tests of Kafka's protocol use the other requests")]
 mod client;
 
-use std::net::TcpListener;
-
 use integration_tests::ask;
 use integration_tests::cluster::{self, Process, Standalone, wait_until};
 use integration_tests::image::{FileSystem, Image, freeze};
@@ -15,6 +13,7 @@ use protocol::kafka::codec::Codec;
 
 use self::client::{Client, patched, record, retry};
 use super::isolated;
+use crate::controllers::free_address;
 
 /// The periodic flush must not hide a missing one.
 const SETTINGS: [(&str, &str); 2] =
@@ -75,7 +74,7 @@ fn the_sends_to_a_master_that_lost_its_replica_survive() {
     let disk = Image::create(&scratch, "disk", FileSystem::Ext4).unwrap();
     let others = tempfile::tempdir().unwrap();
 
-    let controller = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let controller = free_address().to_string();
     let peers = format!("n0-{controller}");
     let store = others.path().join("controller");
     let of_controller = [

@@ -1,7 +1,5 @@
 //! A group with a controller whose brokers return with shorter logs, or whose store is copied.
 
-use std::net::TcpListener;
-
 use integration_tests::access;
 use integration_tests::cluster::{self, Process, wait_until};
 use integration_tests::image::freeze;
@@ -10,6 +8,7 @@ use protocol::body::{BrokerReplicasInfo, ReplicasInfo};
 use protocol::json;
 use protocol::request::RequestCode;
 
+use crate::controllers::free_address;
 use crate::recovery::{Settings, Site, address_after, assert_holds, logs, send, stop};
 
 /// A site with a controller.
@@ -21,8 +20,7 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn new() -> Self {
-        let controller =
-            TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let controller = free_address().to_string();
         let mut group = Self { site: Site::new(&[]), controller, process: None };
         group.start_controller("controller");
         group

@@ -11,6 +11,8 @@ use std::process::Command;
 use integration_tests::cluster::{Process, a_moment, ferromq, logged_address, wait_until};
 use tempfile::TempDir;
 
+use crate::controllers::free_address;
+
 const LOCAL: &str = "bindAddress=127.0.0.1\nlistenPort=0\nhttpPort=off\n";
 const LOCAL_PROXY: &str =
     r#""bindAddress": "127.0.0.1", "grpcServerPort": 0, "remotingListenPort": 0"#;
@@ -152,7 +154,7 @@ fn the_quick_start_runs_a_broker_with_a_proxy() {
 #[test]
 fn the_files_of_a_helm_chart_start_a_controlled_broker_and_both_kinds_of_proxy() {
     let home = Home::new();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let port = free_address();
     home.write(
         "controller-0",
         &format!(
