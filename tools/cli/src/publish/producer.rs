@@ -159,7 +159,8 @@ impl<'c> Producer<'c> {
 
     /// Gives a message its queue.
     pub(super) fn place(&self, Encoded { mut message, origin }: Encoded) -> Outgoing {
-        let (stored, body) = (&message.properties, &message.body);
+        let stored = &message.properties;
+        let body = &message.body;
         let by_key = || {
             let key = properties::get_str(stored, name::SHARDING_KEY)?;
             let index = self.ordered.of_key(key);
